@@ -92,12 +92,23 @@ fn lose_a_vote(way: Way) {
     scene.await_in_sync();
     let damage = Damage::new(&scene.cluster, 1, (Folder::WithMetadata, way));
     damage.prepare();
+    if damage.is_temporary() {
+        // The loss comes when the volume is back: it lacks what the broker has acknowledged without it.
+        scene.cluster.stop(1);
+        damage.inflict(&mut scene.cluster);
+        scene.cluster.format(1).unwrap();
+        scene.cluster.restart(1).unwrap();
+        scene.await_in_sync();
+    }
     scene.cluster.kill(2);
     scene.create([(LATE.0.to_owned(), [1, 3, 2])]);
     let values: Vec<_> = (0..10).map(|number| number.to_string()).collect();
     assert_eq!(scene.cluster.append(LATE, &values), 0);
     scene.cluster.kill_all();
-    damage.inflict(&mut scene.cluster);
+    match damage.is_temporary() {
+        true => damage.undo(),
+        false => damage.inflict(&mut scene.cluster),
+    }
     scene.cluster.format(1).unwrap();
     scene.cluster.launch(1).unwrap();
     scene.cluster.launch(2).unwrap();
@@ -112,7 +123,7 @@ fn lose_a_vote(way: Way) {
 #[test]
 fn voter_that_lost_its_log_helps_nobody_to_forget_metadata() {
     thread::scope(|scope| {
-        for way in [Way::TakenOut, Way::Replaced, Way::WithoutLogs, Way::Restored] {
+        for way in [Way::TakenOut, Way::Replaced, Way::NotMounted, Way::WithoutLogs, Way::Restored] {
             scope.spawn(move || lose_a_vote(way));
         }
     });

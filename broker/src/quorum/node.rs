@@ -91,7 +91,7 @@ impl Node {
         (seed, now): (u128, Timestamp),
     ) -> anyhow::Result<Self> {
         if !voters::is_alone(&config) {
-            new_log::mark_if_new(&*disk, &config.metadata_dir, &dir.metadata)?;
+            new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
         }
         let mut log = MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now)?;
         let (loader, history) = log.open_state()?;
