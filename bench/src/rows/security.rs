@@ -40,7 +40,8 @@ const LOAD: Produce = Produce {
 };
 /// One record of 100 B a request: what a request costs by itself.
 const SMALL: Produce =
-    Produce { shape: Shape { record_bytes: 100, ..Shape::ONE_KILOBYTE }, requests: 400_000, ..LOAD };
+    Produce { shape: Shape { record_bytes: 100, ..Shape::ONE_KILOBYTE }, requests: 100_000, ..LOAD };
+const SMALL_RUNS: usize = 6;
 const PASSES: u64 = 2;
 const RULES: usize = 10_000;
 const RULES_EACH: usize = 1000;
@@ -194,11 +195,15 @@ pub(super) fn rules(bench: &mut Bench) -> anyhow::Result<()> {
     let results = keys.each(bench, "SSL", |broker| {
         let target = keys.admitted(broker)?;
         let micros = |(done, cost): (Done, Cost)| cost.cpu_seconds * 1e6 / done.requests as f64;
-        SMALL.run(&[target], "secured")?;
-        let few = micros(measure(&broker.server, || SMALL.run(&[target], "secured"))?);
+        // The difference is smaller than the noise of one run, which only ever adds time.
+        let least = || {
+            let mut runs =
+                (0..SMALL_RUNS).map(|_| measure(&broker.server, || SMALL.run(&[target], "secured")));
+            runs.try_fold(f64::MAX, |least, run| run.map(|run| least.min(micros(run))))
+        };
+        let few = least()?;
         add_rules(broker, RULES)?;
-        let many = micros(measure(&broker.server, || SMALL.run(&[target], "secured"))?);
-        Ok([few, many])
+        Ok([few, least()?])
     })?;
     let what = "produce 100 B a request over TLS: CPU us a request";
     bench.tell(&format!("{what}, 1 rule"), &results, None, (|both: &[f64; 2]| both[0], Goal::None));

@@ -9,14 +9,14 @@
 //! Source: `StandardAuthorizerData` of Apache Kafka.
 
 use core::net::IpAddr;
-use std::ops::Bound;
 
 use bytestring::ByteString;
-use imbl::OrdMap;
 use milena_protocol::messages::metadata_records::AccessControlEntryRecord;
 
+mod places;
 pub mod text;
 
+use places::Places;
 pub use text::RuleText;
 
 /// Everybody.
@@ -161,34 +161,26 @@ impl Host {
 /// The rules of the cluster. Cloning shares them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Rules {
-    by_place: OrdMap<Place, Vec<Rule>>,
+    by_place: Places<Vec<Rule>>,
     /// How many there are for each resource, whoever they are about. The principal is empty.
-    by_resource: OrdMap<Place, usize>,
+    by_resource: Places<usize>,
 }
 
 impl Rules {
     pub(crate) fn add(&mut self, record: &AccessControlEntryRecord) {
         let (place, rule) = place_and_rule(record);
-        *self.by_resource.entry(of_everybody(&place)).or_default() += 1;
-        self.by_place.entry(place).or_default().push(rule);
+        self.by_resource.change(&of_everybody(&place), |count| *count += 1);
+        self.by_place.change(&place, |rules| rules.push(rule));
     }
 
     pub(crate) fn remove(&mut self, record: &AccessControlEntryRecord) {
         let (place, rule) = place_and_rule(record);
-        let resource = of_everybody(&place);
-        if let Some(count) = self.by_resource.get_mut(&resource) {
-            *count -= 1;
-            if *count == 0 {
-                self.by_resource.remove(&resource);
+        self.by_resource.change(&of_everybody(&place), |count| *count = count.saturating_sub(1));
+        self.by_place.change(&place, |rules| {
+            if let Some(at) = rules.iter().position(|known| *known == rule) {
+                rules.swap_remove(at);
             }
-        }
-        let Some(rules) = self.by_place.get_mut(&place) else { return };
-        if let Some(at) = rules.iter().position(|known| *known == rule) {
-            rules.swap_remove(at);
-        }
-        if rules.is_empty() {
-            self.by_place.remove(&place);
-        }
+        });
     }
 
     /// Judges what `principal` (such as `User:alice`) does from `address`.
@@ -201,7 +193,7 @@ impl Rules {
         let address = address.to_canonical();
         let mut is_allowed = false;
         for principal in [principal, &EVERYBODY] {
-            for (_, rules) in covering(&self.by_place, principal, kind, name) {
+            for (_, rules) in self.by_place.covering(principal, kind, name) {
                 for rule in rules.iter().filter(|rule| rule.host.is(address)) {
                     if rule.permission == DENY && operation.is_denied_by(rule.operation) {
                         return Verdict::Denied;
@@ -212,7 +204,7 @@ impl Rules {
         }
         match is_allowed {
             true => Verdict::Allowed,
-            false if covering(&self.by_resource, &ByteString::new(), kind, name).next().is_none() => {
+            false if self.by_resource.covering(&ByteString::new(), kind, name).next().is_none() => {
                 Verdict::Unruled
             }
             false => Verdict::Denied,
@@ -231,7 +223,7 @@ impl Rules {
             rule.permission == DENY && operation.is_denied_by(rule.operation) && rule.host.is(address)
         };
         [principal, &EVERYBODY].into_iter().find_map(|principal| {
-            let mut places = covering(&self.by_place, principal, kind, name);
+            let mut places = self.by_place.covering(principal, kind, name);
             places.find_map(|(place, rules)| Some(place.text(rules.iter().find(denies)?)))
         })
     }
@@ -245,17 +237,6 @@ impl Rules {
         kind: Kind,
     ) -> bool {
         let address = address.to_canonical();
-        let of = |principal: &ByteString| {
-            let first = Place {
-                principal: principal.clone(),
-                kind: kind as i8,
-                pattern: i8::MIN,
-                name: ByteString::new(),
-            };
-            let principal = principal.clone();
-            let all = self.by_place.range(first..);
-            all.take_while(move |(place, _)| place.principal == principal && place.kind == kind as i8)
-        };
         let has = |rules: &[Rule], is_denial: bool| {
             rules.iter().any(|rule| {
                 let speaks = match is_denial {
@@ -265,7 +246,7 @@ impl Rules {
                 (rule.permission == DENY) == is_denial && speaks && rule.host.is(address)
             })
         };
-        let rules = || of(principal).chain(of(&EVERYBODY));
+        let rules = || self.by_place.all(principal, kind).chain(self.by_place.all(&EVERYBODY, kind));
         rules().filter(|(_, of_place)| has(of_place, false)).any(|(allowed, _)| {
             !rules().any(|(denied, of_place)| has(of_place, true) && denied.covers_all_of(allowed))
         })
@@ -302,41 +283,6 @@ fn place_and_rule(record: &AccessControlEntryRecord) -> (Place, Rule) {
 
 fn of_everybody(place: &Place) -> Place {
     Place { principal: ByteString::new(), ..place.clone() }
-}
-
-/// What stands at the places that cover a resource: its name, `*`, and every beginning of its name.
-fn covering<'a, T: Clone>(
-    places: &'a OrdMap<Place, T>,
-    principal: &ByteString,
-    kind: Kind,
-    name: &ByteString,
-) -> impl Iterator<Item = (&'a Place, &'a T)> {
-    let place = |pattern, name| Place { principal: principal.clone(), kind: kind as i8, pattern, name };
-    let literal =
-        [name.clone(), ByteString::from_static(ANY)].map(|name| places.get_key_value(&place(LITERAL, name)));
-    let first = place(PREFIXED, ByteString::new());
-    let (name, mut last) = (name.clone(), Some(Bound::Included(place(PREFIXED, name.clone()))));
-    let prefixed = std::iter::from_fn(move || {
-        loop {
-            let range = (Bound::Included(first.clone()), last.take()?);
-            let (found, value) = places.range(range).next_back()?;
-            let common = common_length(&found.name, &name);
-            // Whatever lies between shares no more with the name than this.
-            if common == found.name.len() {
-                last = (common > 0).then(|| Bound::Excluded(found.clone()));
-                return Some((found, value));
-            }
-            let name = name.slice_ref(&name[..common]);
-            last = Some(Bound::Included(Place { name, ..first.clone() }));
-        }
-    });
-    literal.into_iter().flatten().chain(prefixed)
-}
-
-/// How far two names are alike, in bytes, between letters.
-fn common_length(left: &str, right: &str) -> usize {
-    let alike = left.char_indices().zip(right.chars()).find(|((_, left), right)| left != right);
-    alike.map_or(left.len().min(right.len()), |((at, _), _)| at)
 }
 
 #[cfg(test)]
