@@ -89,9 +89,10 @@ fn beside<T>(clients: usize, client: impl Fn(&AtomicBool) + Sync, watch: impl Fn
         for _ in 0..clients {
             scope.spawn(|| client(&is_over));
         }
-        let watched = watch();
+        // The scope waits for the clients, also after a failure.
+        let watched = std::panic::catch_unwind(std::panic::AssertUnwindSafe(watch));
         is_over.store(true, Ordering::Relaxed);
-        watched
+        watched.unwrap_or_else(|failure| std::panic::resume_unwind(failure))
     })
 }
 
