@@ -24,6 +24,7 @@ use crate::telemetry::AuditLog;
 mod cluster;
 mod configs;
 mod groups;
+mod modern_groups;
 pub(crate) mod tokens;
 mod topics;
 mod transactions;

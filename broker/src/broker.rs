@@ -13,6 +13,7 @@ use milena_core::group::Coordinator;
 use milena_core::lifecycle::State;
 use milena_core::metadata::{ClientQuotas, MetadataImage};
 use milena_core::session::Sessions;
+use milena_core::share::ShareStates;
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::NodeId;
 use milena_storage::{Disk, LazyDisk, LogDirLock};
@@ -35,6 +36,7 @@ use crate::prober::Prober;
 use crate::quorum::{self, QuorumHandle};
 use crate::quotas::Quotas;
 use crate::request::Own;
+use crate::share::Shares;
 use crate::suspects::Suspects;
 use crate::task;
 use crate::throttle::Throttles;
@@ -61,6 +63,8 @@ pub(crate) struct Broker {
     pub(crate) quotas: Quotas,
     pub(crate) coordinators: Coordinators<Coordinator>,
     pub(crate) transactions: Coordinators<Transactions>,
+    pub(crate) share_states: Coordinators<ShareStates>,
+    pub(crate) shares: Arc<Shares>,
     pub(crate) quorum: QuorumHandle,
     /// The way to the active controller for what this broker itself asks.
     pub(crate) controller: ControllerChannel,
@@ -112,6 +116,13 @@ impl Broker {
                 node_id: config.node_id,
                 cluster_id: quorum.identity().cluster_id.clone(),
                 coordinators: Coordinators::of_groups(surroundings.clone(), &config.properties),
+                share_states: Coordinators::of_shares(surroundings.clone(), &config.properties),
+                shares: Shares::new(
+                    Own::broker(broker.clone(), &config),
+                    quorum.clone(),
+                    partitions.clone(),
+                    config.clone(),
+                ),
                 transactions: Coordinators::of_transactions(
                     surroundings,
                     &config.properties,
@@ -179,6 +190,10 @@ impl Broker {
             self.partitions.lost_are_known(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
+            let (broker, stop) = (self.clone(), stop.clone());
+            task::keep("logs of share coordinators", async move {
+                stop.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
+            });
         }
         Ok(())
     }
@@ -210,6 +225,7 @@ impl Broker {
                 followers.apply(delta, image);
                 follower.coordinators.apply(delta, image);
                 follower.transactions.apply(delta, image);
+                follower.share_states.apply(delta, image);
             }
         });
         let panicked = self.follower_panicked.clone().drop_guard();
@@ -243,6 +259,8 @@ impl Broker {
 
     /// Ends coordinators and quorum.
     pub(crate) async fn end_quorum(&self) {
+        self.shares.stop();
+        self.share_states.stop().await;
         self.transactions.stop().await;
         self.coordinators.stop().await;
         self.quorum.stop().await;

@@ -108,7 +108,7 @@ pub(crate) async fn serve(
     slot: &Slot,
     stop: CancellationToken,
 ) {
-    let (peer, heard) = (origin.peer, origin.heard.clone());
+    let (peer, heard, listener) = (origin.peer, origin.heard.clone(), origin.listener.clone());
     let served = async {
         let opened = stop.run_until_cancelled(opening::open(&broker, &origin.listener, stream));
         let opened = opened.await?;
@@ -124,6 +124,7 @@ pub(crate) async fn serve(
         () = slot.in_excess() => Some("in favour of another, as max.connections are open".to_owned()),
     };
     broker.prober.closed(&heard);
+    broker.shares.disconnected(peer, &listener);
     if let Some(reason) = end {
         tracing::info!(%peer, reason, "closed connection");
     }

@@ -1,5 +1,5 @@
 //! The coordinators of this broker: one task for each partition of their topic that it leads. Groups live in
-//! `__consumer_offsets`, transactions in `__transaction_state`.
+//! `__consumer_offsets`, transactions in `__transaction_state`, share partitions in `__share_group_state`.
 //!
 //! Called by the handlers of APIs with the group, or transactional id, they are about, and by whoever follows the metadata image.
 //! A key belongs to the partition that its hash names; the leader of that partition coordinates it.
@@ -26,7 +26,7 @@ use journal::Journal;
 pub(crate) use kind::Kind;
 use kind::Settings;
 use led::Led;
-use task::{CALLS_MAX, Call, Effects, Terms};
+use task::{CALLS_MAX, Call, Effects, Images, Terms};
 
 pub(crate) use groups::end as end_batch;
 
@@ -34,6 +34,7 @@ mod groups;
 mod journal;
 mod kind;
 mod led;
+mod shares;
 mod task;
 mod transactions;
 
@@ -52,7 +53,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 pub(crate) struct Surroundings {
     pub(crate) node_id: NodeId,
     /// The metadata that this broker has acted on.
-    pub(crate) image: Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>,
+    pub(crate) image: Images,
     pub(crate) partitions: Partitions,
 }
 
@@ -92,7 +93,8 @@ impl<K: Kind> Running<K> {
 impl Coordinators<Coordinator> {
     /// Those of groups, none so far.
     pub(crate) fn of_groups(surroundings: Surroundings, properties: &Properties) -> Self {
-        Self::new(surroundings, groups::settings(properties), Arc::new(|never| match never {}))
+        let settings = groups::settings(surroundings.node_id, properties);
+        Self::new(surroundings, settings, Arc::new(|never| match never {}))
     }
 }
 
@@ -236,7 +238,12 @@ impl<K: Kind> Coordinators<K> {
         let (calls, received) = mpsc::channel(CALLS_MAX);
         let (serves, ready) = watch::channel(false);
         let stop = CancellationToken::new();
-        let terms = Terms { settings: self.settings.clone(), effects: self.effects.clone(), epoch: term.1 };
+        let terms = Terms {
+            settings: self.settings.clone(),
+            effects: self.effects.clone(),
+            image: self.surroundings.image.clone(),
+            epoch: term.1,
+        };
         let run = task::run(journal, terms, received, serves, stop.clone());
         let task = crate::task::keep("coordinator", run);
         tracing::debug!(topic = K::TOPIC, %index, "coordinator started");

@@ -275,6 +275,20 @@ apis! {
     AddRaftVoterRequest, 0..=1, A => add_raft_voter;
     RemoveRaftVoterRequest, 0..=0, A => remove_raft_voter;
     UpdateRaftVoterRequest, 0..=0, C => update_raft_voter;
+    ConsumerGroupHeartbeatRequest, 0..=1, B => consumer_group_heartbeat;
+    ConsumerGroupDescribeRequest, 0..=1, B => consumer_group_describe;
+    ShareGroupHeartbeatRequest, 1..=1, B => share_group_heartbeat;
+    ShareGroupDescribeRequest, 1..=1, B => share_group_describe;
+    ShareFetchRequest, 1..=2, B => share_fetch;
+    ShareAcknowledgeRequest, 1..=2, B => share_acknowledge;
+    InitializeShareGroupStateRequest, 0..=0, B => share_group_state;
+    ReadShareGroupStateRequest, 0..=0, B => share_group_state;
+    WriteShareGroupStateRequest, 0..=1, B => share_group_state;
+    DeleteShareGroupStateRequest, 0..=0, B => share_group_state;
+    ReadShareGroupStateSummaryRequest, 0..=1, B => share_group_state;
+    DescribeShareGroupOffsetsRequest, 0..=1, B => describe_share_group_offsets;
+    AlterShareGroupOffsetsRequest, 0..=0, B => alter_share_group_offsets;
+    DeleteShareGroupOffsetsRequest, 0..=0, B => delete_share_group_offsets;
 }
 
 /// Whether brokers forward requests of `key` to the active controller.

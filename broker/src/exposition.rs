@@ -20,6 +20,7 @@ mod exporter;
 mod groups;
 mod partitions;
 mod quotas;
+mod shares;
 mod state;
 
 pub(crate) use ends::Ends;
@@ -98,6 +99,7 @@ impl Collector for Scrape {
         directories::write(self.broker.as_deref(), &mut page)?;
         page.histogram(SYNC_TIME, &self.metrics.sync_time)?;
         self.groups.write(&mut page)?;
+        shares::write(self.broker.as_deref(), &mut page)?;
         state::write(self.broker.as_deref(), &mut page)?;
         self.metrics.process.write(&mut page)
     }

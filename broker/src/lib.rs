@@ -52,6 +52,7 @@ mod request;
 mod security;
 mod server;
 mod session;
+mod share;
 pub mod storage_tool;
 mod suspects;
 mod task;

@@ -113,6 +113,11 @@ impl Quotas {
         taken.map_err(milliseconds)
     }
 
+    /// Charges the records of a ShareFetch, which are sent in any case: the member holds them. Returns the pause.
+    pub(crate) fn acquired(&self, context: &RequestContext, bytes: usize) -> i32 {
+        self.fetched.take(context, bytes as f64)
+    }
+
     /// Charges the time of a request, and its bytes if it was a Produce. `answer` is the field of the answer that says how long
     /// to wait, in which a handler or the controller may have said so before. Mutes the connection for the longest of them.
     pub(crate) fn throttle(

@@ -89,6 +89,11 @@ impl RequestContext {
         }
     }
 
+    /// The client's address, as Java prints an address without a name.
+    pub(crate) fn client_host(&self) -> ByteString {
+        format!("/{}", self.peer.ip().to_canonical()).into()
+    }
+
     /// Who pays for a change of the cluster. Above its quota it is refused from `strict_version` on.
     pub(crate) fn payer(&self, strict_version: i16) -> Client {
         let (user, client_id) = (self.principal.name.clone(), self.client_id.clone());

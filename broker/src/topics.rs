@@ -38,9 +38,10 @@ pub(crate) fn automatic(properties: &Properties, name: ByteString) -> CreatableT
         value: Some(value.into()),
     };
     let is_of_transactions = &*name == topic_name::TRANSACTION_STATE;
+    let is_of_shares = &*name == topic_name::SHARE_GROUP_STATE;
     let codec = if is_of_transactions { "uncompressed" } else { "producer" };
     let mut configs = vec![
-        config("cleanup.policy", "compact".to_owned()),
+        config("cleanup.policy", if is_of_shares { "delete" } else { "compact" }.to_owned()),
         config("compression.type", codec.to_owned()),
         config("segment.bytes", properties.int(segment_bytes).to_string()),
     ];
@@ -48,6 +49,11 @@ pub(crate) fn automatic(properties: &Properties, name: ByteString) -> CreatableT
         let replicas_min = properties.int(&keys::TRANSACTION_STATE_LOG_MIN_ISR);
         configs.push(config("min.insync.replicas", replicas_min.to_string()));
         configs.push(config("unclean.leader.election.enable", "false".to_owned()));
+    }
+    if is_of_shares {
+        let replicas_min = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR);
+        configs.push(config("min.insync.replicas", replicas_min.to_string()));
+        configs.push(config("retention.ms", "-1".to_owned()));
     }
     let replication_factor = i16::try_from(properties.int(replicas)).unwrap_or(i16::MAX);
     CreatableTopic {

@@ -58,7 +58,9 @@ fn what_is_said_to_be_obeyed_is_read_and_the_rest_is_not() {
     };
     let of_topic = |key: &Key| topic::KEYS.iter().any(|t| topic::synonyms(t).iter().any(|s| s.key == key));
     let mut wrong = Vec::new();
-    for key in broker::keys().filter(|key| !of_topic(key) && !OTHERWISE.contains(&key.name)) {
+    for key in broker::keys()
+        .filter(|key| !of_topic(key) && !effect::is_of_served_groups(key) && !OTHERWISE.contains(&key.name))
+    {
         // What secures one listener is read by its name, as clients have the same keys.
         let is_read = is_word(&key.name.replace('.', "_").to_uppercase())
             || broker::listener_key(&format!("listener.name.a.{}", key.name)).is_some()

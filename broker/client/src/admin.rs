@@ -29,6 +29,7 @@ mod quorum;
 mod quotas;
 mod reassignments;
 mod records;
+mod share_groups;
 mod topics;
 mod user_quotas;
 
@@ -36,7 +37,7 @@ pub use access::AccessRule;
 pub use cluster::{BrokerDescription, ClusterDescription};
 pub use configs::{ConfigChange, ConfigEntries, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
 pub use group_offsets::{CommittedOffset, GroupMember};
-pub use groups::{GroupDescription, GroupListing, MemberDescription};
+pub use groups::{GroupDescription, GroupEpochs, GroupListing, MemberDescription};
 pub use log_dirs::LogDirDescription;
 pub use offsets::{FoundOffset, OffsetSpec};
 pub use passwords::PasswordChange;

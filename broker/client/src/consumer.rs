@@ -26,6 +26,7 @@ use crate::{Admin, ClientError, Refused};
 mod assignor;
 pub(crate) mod batches;
 pub mod group;
+pub(crate) mod share;
 
 /// The newest version that names topics instead of their ids.
 pub(crate) const VERSION_MAX: i16 = 12;
@@ -101,6 +102,8 @@ pub struct ConsumerRecord {
     pub leader_epoch: LeaderEpoch,
     /// Whether its timestamp is the time at which it was appended.
     pub is_append_time: bool,
+    /// How often a share group has delivered it, this time included.
+    pub delivery_count: Option<i16>,
     /// Its content.
     pub record: Record,
 }
@@ -315,6 +318,7 @@ impl Consumer {
         let (next, records) = batches::read(data, offset, self.options.read_committed)?;
         self.positions.insert(partition.clone(), Position::At(next));
         let record = |(batch, record): (batches::Origin, Record)| ConsumerRecord {
+            delivery_count: None,
             topic: topic.clone(),
             partition: partition.1,
             leader_epoch: batch.leader_epoch,

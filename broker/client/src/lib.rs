@@ -18,6 +18,7 @@ mod topics;
 pub use admin::Admin;
 pub use connection::{Connection, Options, address};
 pub use consumer::group::{GroupConsumer, GroupOptions, Subscription};
+pub use consumer::share::{AcknowledgeType, Acquired, ShareConsumer};
 pub use consumer::{Consumer, ConsumerOptions, ConsumerRecord, Position, Reset};
 pub use dialer::Dialer;
 pub use error::{ClientError, Refused};

@@ -21,6 +21,11 @@ const CHARTS_MAX: usize = 12;
 pub(crate) struct Group {
     id: String,
     state: String,
+    /// `classic`, `consumer` or `share`.
+    kind: String,
+    /// Classic groups have neither epoch.
+    epoch: Option<i32>,
+    target_epoch: Option<i32>,
     assignor: String,
     coordinator: i32,
     charts: Vec<Chart>,
@@ -37,6 +42,9 @@ struct Member {
     client: String,
     host: String,
     partitions: usize,
+    epoch: Option<i32>,
+    /// How many partitions it will have when the rebalance has ended.
+    target: Option<usize>,
 }
 
 /// How far a group is in one partition.
@@ -50,6 +58,14 @@ struct Progress {
     lag: Option<i64>,
     /// The id of the member that reads it.
     member: Option<String>,
+    /// The id of another member that is about to get it.
+    next_member: Option<String>,
+    /// How many members read it.
+    readers: usize,
+    /// Records of a share group, where this broker leads the partition.
+    held: Option<i64>,
+    released: Option<i64>,
+    given_up: Option<i64>,
 }
 
 /// The group that the field `id` names.
@@ -61,7 +77,7 @@ pub(crate) async fn describe(visitor: &Visitor) -> Result<GroupDescription, Fail
         .image
         .topic("__consumer_offsets")
         .ok_or_else(|| Failure::missing(format!("There is no group {id}.")))?;
-    Ok(visitor.admin().describe_group(id).await?)
+    Ok(visitor.admin().describe_any_group(id).await?)
 }
 
 pub(crate) async fn show(visitor: Visitor) -> Result<Group, Failure> {
@@ -82,10 +98,15 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Group, Failure> {
         client: member.client_id,
         host: member.host,
         partitions: member.partitions.len(),
+        epoch: member.epoch,
+        target: member.target.as_ref().map(Vec::len),
     });
     Ok(Group {
         id: id.to_owned(),
         state: described.state,
+        kind: described.epochs.map_or("classic".to_owned(), |_| described.protocol_type),
+        epoch: described.epochs.map(|epochs| epochs.group),
+        target_epoch: described.epochs.map(|epochs| epochs.target),
         assignor: described.protocol,
         coordinator: described.coordinator.id.0,
         charts: charts.collect(),
@@ -97,25 +118,38 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Group, Failure> {
 
 /// The partitions that have a committed offset or an owner.
 async fn progress(visitor: &Visitor, group: &GroupDescription) -> Result<(Part, Vec<Progress>), Failure> {
-    let committed =
-        visitor.admin().group_offsets_at(group.coordinator.id, visitor.fields.exact("id")).await?;
-    let owners: BTreeMap<_, _> = group
-        .members
-        .iter()
-        .flat_map(|member| member.partitions.iter().map(|key| (key, &member.id)))
-        .collect();
-    let mut keys: BTreeSet<_> = committed.keys().chain(owners.keys().copied()).collect();
+    let id = visitor.fields.exact("id");
+    let committed = visitor.admin().any_group_offsets(id).await?;
+    let (mut owners, mut heirs) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for member in &group.members {
+        member.partitions.iter().for_each(|key| owners.entry(key).or_default().push(&member.id));
+        heirs.extend(member.target.iter().flatten().map(|key| (key, &member.id)));
+    }
+    let tallies = visitor.console.view.tallies().into_iter().filter(|(key, _)| key.group == id);
+    let tallies: BTreeMap<_, _> = tallies.map(|(key, tally)| (key.partition, tally)).collect();
+    let mut keys: BTreeSet<_> = committed.keys().chain(owners.keys().chain(heirs.keys()).copied()).collect();
     keys.retain(|(topic, _)| visitor.sees(Kind::Topic, &topic.as_str().into()));
     let (part, shown) = Part::of(&visitor.fields, keys)?;
     let wanted = shown.into_iter().map(|key| (key.clone(), OffsetSpec::Latest)).collect();
     // The offsets are worth showing while a leader does not answer.
     let ends = visitor.admin().list_offsets(&wanted, false).await.unwrap_or_default();
     let rows = wanted.into_keys().map(|key| {
-        let committed = committed.get(&key).map(|it| it.offset.0);
+        let (at, readers) = (committed.get(&key), owners.get(&key).map(Vec::as_slice).unwrap_or_default());
         let end = ends.get(&key).and_then(|found| Some(found.as_ref().ok()?.offset.0));
-        let lag = end.zip(committed).map(|(end, committed)| (end - committed).max(0));
-        let member = owners.get(&key).map(|id| (*id).clone());
-        Progress { topic: key.0, partition: key.1.0, committed, end, lag, member }
+        let tally = visitor.image.topic(&key.0).and_then(|topic| tallies.get(&(topic.id, key.1)));
+        Progress {
+            committed: at.map(|at| at.offset.0),
+            end,
+            lag: at.zip(end).map(|(at, end)| at.lag(end)),
+            member: readers.first().filter(|_| readers.len() == 1).map(|id| (*id).clone()),
+            next_member: heirs.get(&key).filter(|heir| !readers.contains(heir)).map(|id| (*id).clone()),
+            readers: readers.len(),
+            held: tally.map(|tally| tally.held),
+            released: tally.map(|tally| tally.released),
+            given_up: tally.map(|tally| tally.given_up),
+            partition: key.1.0,
+            topic: key.0,
+        }
     });
     Ok((part, rows.collect()))
 }
@@ -128,12 +162,9 @@ pub(crate) async fn delete(visitor: Visitor) -> Result<Done, Failure> {
     Ok(Done { see: link("groups", &[]) })
 }
 
-impl Page for Group {
-    fn title(&self) -> String {
-        format!("Group {}", self.id)
-    }
-
-    fn body(&self, forms: &Forms) -> Markup {
+impl Group {
+    fn partitions_table(&self) -> Markup {
+        let is_share = self.kind == "share";
         let progress = html! {
             @for it in &self.partitions {
                 tr {
@@ -144,10 +175,43 @@ impl Page for Group {
                     } }
                     (number(it.end))
                     (number(it.lag))
-                    td { code { (it.member.as_deref().unwrap_or_default()) } }
+                    @if is_share {
+                        (number(Some(it.readers))) (number(it.held)) (number(it.released)) (number(it.given_up))
+                    } @else {
+                        td {
+                            code { (it.member.as_deref().unwrap_or_default()) }
+                            @if let Some(next) = &it.next_member { " moves to " code { (next) } }
+                        }
+                    }
                 }
             }
         };
+        if !is_share {
+            return table(
+                "Partitions",
+                &["Topic", "#Partition", "#Committed", "#Next offset", "#Lag", "Member"],
+                &progress,
+            );
+        }
+        let columns = [
+            "Topic",
+            "#Partition",
+            "#Start",
+            "#Next offset",
+            "#Lag",
+            "#Members",
+            "#Held",
+            "#Released",
+            "#Given up",
+        ];
+        html! {
+            (table("Partitions", &columns, &progress))
+            p { small { "The last three columns cover the partitions that this broker leads, while members read them." } }
+        }
+    }
+
+    fn members_table(&self) -> Markup {
+        let has_targets = self.kind == "consumer";
         let members = html! {
             @for member in &self.members {
                 tr {
@@ -156,23 +220,41 @@ impl Page for Group {
                     td { (member.instance.as_deref().unwrap_or_default()) }
                     (number(Some(member.partitions)))
                     td { code { (member.id) } }
+                    @if self.epoch.is_some() { (number(member.epoch)) }
+                    @if has_targets { (number(member.target)) }
                 }
             }
         };
+        let mut columns = vec!["Client", "Address", "Instance", "#Partitions", "Id"];
+        columns.extend(self.epoch.map(|_| "#Epoch").into_iter().chain(has_targets.then_some("#Target")));
+        table("Members", &columns, &members)
+    }
+}
+
+impl Page for Group {
+    fn title(&self) -> String {
+        format!("Group {}", self.id)
+    }
+
+    fn body(&self, forms: &Forms) -> Markup {
         html! {
             dl {
                 dt { "State" } dd { (self.state) }
+                dt { "Type" } dd { (self.kind) }
+                @if let Some((epoch, target)) = self.epoch.zip(self.target_epoch) {
+                    dt { "Epoch" } dd { (epoch) @if target != epoch { ", assigned for " (target) } }
+                }
                 dt { "Coordinator" } dd { "broker " (self.coordinator) }
                 @if !self.assignor.is_empty() { dt { "Assignor" } dd { (self.assignor) } }
             }
             p { a href=(link("reset", &[("id", &self.id)])) { "Reset offsets" } }
             div class="charts" { @for chart in &self.charts { (chart) } }
-            (table("Partitions", &["Topic", "#Partition", "#Committed", "#Next offset", "#Lag", "Member"], &progress))
+            (self.partitions_table())
             (self.part.links(forms))
             @if self.members.is_empty() {
                 (forms.post(&link("delete-group", &[("id", &self.id)]), "Delete the group and its offsets", &confirmation()))
             } @else {
-                (table("Members", &["Client", "Address", "Instance", "#Partitions", "Id"], &members))
+                (self.members_table())
             }
         }
     }

@@ -43,7 +43,7 @@ struct Row {
 
 pub(crate) async fn preview(visitor: Visitor) -> Result<Preview, Failure> {
     let (fields, described) = (&visitor.fields, group::describe(&visitor).await?);
-    let committed = visitor.admin().group_offsets_at(described.coordinator.id, fields.exact("id")).await?;
+    let committed = visitor.admin().any_group_offsets(fields.exact("id")).await?;
     let mut keys: Vec<TopicPartition> = match fields.text("topic") {
         "" => committed
             .keys()
@@ -112,7 +112,7 @@ pub(crate) async fn apply(visitor: Visitor) -> Result<Done, Failure> {
     if !group::describe(&visitor).await?.members.is_empty() {
         return Err(Failure::wrong(IS_ACTIVE));
     }
-    all_done(visitor.admin().alter_group_offsets(id, &offsets).await?.into_values())?;
+    all_done(visitor.admin().alter_any_group_offsets(id, &offsets).await?.into_values())?;
     Ok(Done { see: link("group", &[("id", &id)]) })
 }
 

@@ -8,6 +8,7 @@ use milena_client::security::{Mechanism, SecurityError, Tls};
 use milena_core::access::{Kind, Operation};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
+use milena_core::share::{ShareKey, Tally};
 use milena_protocol::{ByteString, FileSlice, Offset, PartitionIndex};
 
 /// The state of the broker that serves the console.
@@ -41,6 +42,9 @@ pub trait View: Send + Sync {
 
     /// The batch with `offset`, or the next one, if it lies in a file of this broker and every consumer may see it.
     fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice>;
+
+    /// The records of the share partitions that this broker leads.
+    fn tallies(&self) -> Vec<(ShareKey, Tally)>;
 
     /// The broker's counters.
     fn sample(&self) -> Sample;

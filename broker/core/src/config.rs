@@ -24,6 +24,7 @@ mod table;
 pub mod topic;
 pub mod unbuilt;
 
+pub(crate) use parse::duration_ms;
 pub use parse::{Value, list};
 pub use properties::Properties;
 pub use protocol::SecurityProtocol;

@@ -1,5 +1,5 @@
-//! The coordinator of the groups of one `__consumer_offsets` partition: classic groups and committed offsets. Groups of
-//! other types are kept (`foreign.rs`).
+//! The coordinator of the groups of one `__consumer_offsets` partition: classic groups, consumer groups and share groups
+//! (`modern.rs`), and committed offsets. Streams groups are kept (`foreign.rs`).
 //!
 //! Called by the coordinator task of `broker`; the states of a group are listed in `classic.rs`. Requests that wait for
 //! others (JoinGroup for the rebalance, SyncGroup for the leader) keep their ticket in the member and are answered by a
@@ -12,11 +12,13 @@
 //!   member id, so that one input has one outcome.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
 use crate::machine::{Machine, Outcome, Ticket};
+use crate::metadata::MetadataImage;
 
 mod classic;
 mod deadlines;
@@ -26,7 +28,9 @@ mod foreign;
 mod join;
 mod leave;
 mod member;
+mod modern;
 mod offsets;
+mod re2;
 mod rebalance;
 mod record;
 mod request;
@@ -34,13 +38,17 @@ mod settings;
 mod sync;
 mod table;
 
-pub use foreign::ForeignType;
+pub use modern::request::*;
+pub use modern::{Assignor, ModernRecord, ModernType, Partitions, TopicPartition, by_topic, of_topic};
+pub use re2::compile_pattern;
 pub use record::GroupRecord;
 pub use request::*;
 pub use settings::GroupSettings;
 
 use classic::ClassicGroup;
 use deadlines::{Deadlines, Timer};
+use modern::topics::Topics;
+use modern::{classic_members, removal, shared};
 use offsets::Offsets;
 use table::Groups;
 
@@ -54,6 +62,7 @@ pub struct Coordinator {
     groups: Groups,
     offsets: Offsets,
     deadlines: Deadlines,
+    topics: Topics,
 }
 
 /// One step: what time it is, and where its effects go.
@@ -61,6 +70,7 @@ struct Turn<'a> {
     now: Timestamp,
     settings: &'a GroupSettings,
     deadlines: &'a mut Deadlines,
+    topics: &'a mut Topics,
     out: GroupOutcome,
 }
 
@@ -82,6 +92,7 @@ impl Coordinator {
             groups: Groups::default(),
             offsets: Offsets::default(),
             deadlines: Deadlines::default(),
+            topics: Topics::default(),
         }
     }
 
@@ -97,20 +108,32 @@ impl Coordinator {
         self.deadlines.ahead_ms = ahead_ms;
     }
 
+    /// Takes in the metadata, from which partitions are assigned. To be called before each step.
+    pub fn set_image(&mut self, image: Arc<MetadataImage>) {
+        self.topics.follow(image);
+    }
+
     /// Runs one step with the state taken apart, so that groups and timers can change side by side.
     fn turn(
         &mut self,
         now: Timestamp,
         step: impl FnOnce(&mut Groups, &Offsets, &mut Turn<'_>),
     ) -> GroupOutcome {
-        let Self { settings, groups, offsets, deadlines } = self;
-        let mut turn = Turn { now, settings, deadlines, out: Outcome::default() };
+        let Self { settings, groups, offsets, deadlines, topics } = self;
+        let mut turn = Turn { now, settings, deadlines, topics, out: Outcome::default() };
         step(groups, offsets, &mut turn);
         turn.out
     }
 }
 
 impl Coordinator {
+    /// Offsets outlive a group that changes its type.
+    fn keep_offsets(&mut self, group: &ByteString) {
+        if self.offsets.of_group(group).next().is_some() {
+            self.hold_offsets(group);
+        }
+    }
+
     /// Makes sure that there is a group, for offsets to belong to.
     fn hold_offsets(&mut self, group: &ByteString) {
         if !self.groups.contains(group) {
@@ -126,47 +149,52 @@ impl Machine for Coordinator {
     type Effect = Infallible;
 
     fn handle(&mut self, now: Timestamp, ticket: Ticket, request: Request) -> GroupOutcome {
-        self.turn(now, |groups, offsets, turn| match request {
-            Request::Join(request) => join::join(groups, turn, ticket, request),
-            Request::Sync(request) => sync::sync(groups, turn, ticket, request),
-            Request::Heartbeat(caller) => {
-                let result = leave::heartbeat(groups, turn, &caller);
-                turn.reply(ticket, Reply::Heartbeat(result));
-            }
-            Request::Leave(request) => leave::leave(groups, turn, ticket, request),
-            Request::Commit(request) => {
-                let result = offsets::commit(groups, turn, request);
-                turn.reply(ticket, Reply::Commit(result));
-            }
-            Request::Fetch(request) => turn.reply(ticket, Reply::Fetch(offsets.fetch(request))),
-            Request::Describe(ids) => {
-                let described = describe::describe(groups, ids);
-                turn.reply(ticket, Reply::Describe(described));
-            }
-            Request::List(filter) => {
-                let listed = describe::list(groups, turn, &filter);
-                turn.reply(ticket, Reply::List(listed));
-            }
-            Request::Delete(ids) => {
-                let results = describe::delete(groups, offsets, turn, ids);
-                turn.reply(ticket, Reply::Delete(results));
-            }
-            Request::DeleteOffsets(request) => {
-                let result = offsets.delete(groups, turn, request);
-                turn.reply(ticket, Reply::DeleteOffsets(result));
-            }
-            Request::EndTransaction(ended) => {
-                turn.out.records.push(GroupRecord::Ended(ended));
-                turn.reply(ticket, Reply::EndTransaction);
-            }
-            Request::Progress(max) => {
-                let progress = describe::progress(groups, offsets, max);
-                turn.reply(ticket, Reply::Progress(progress));
-            }
-            Request::TopicsDeleted(topics) => {
-                turn.out.records = offsets.of_deleted(&topics);
-                turn.reply(ticket, Reply::TopicsDeleted);
-            }
+        self.turn(now, |groups, offsets, turn| {
+            let is_consumer = |group: &str| groups.consumer(group).is_some();
+            let reply = match request {
+                Request::Join(request) => return join::join(groups, turn, ticket, request),
+                Request::Sync(request) if is_consumer(&request.caller.group) => {
+                    Reply::Sync(classic_members::sync(groups, turn, request))
+                }
+                Request::Sync(request) => return sync::sync(groups, turn, ticket, request),
+                Request::Heartbeat(caller) if is_consumer(&caller.group) => {
+                    Reply::Heartbeat(classic_members::heartbeat(groups, turn, &caller))
+                }
+                Request::Heartbeat(caller) => Reply::Heartbeat(leave::heartbeat(groups, turn, &caller)),
+                Request::Leave(request) if is_consumer(&request.group) => {
+                    Reply::Leave(removal::leave(groups, turn, request))
+                }
+                Request::Leave(request) => return leave::leave(groups, turn, ticket, request),
+                Request::Member(beat) => Reply::Member(modern::heartbeat::heartbeat(groups, turn, &beat)),
+                Request::Resolved(resolved) => {
+                    modern::patterns::resolved(groups, turn, resolved);
+                    Reply::Resolved
+                }
+                Request::AlterStarts(request) => Reply::AlterStarts(shared::alter(groups, turn, request)),
+                Request::Shared(request) => Reply::Shared(shared::step(groups, turn, request)),
+                Request::Commit(request) => Reply::Commit(offsets::commit(groups, turn, request)),
+                Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, request)),
+                Request::Describe(ids) => Reply::Describe(describe::describe(groups, ids)),
+                Request::DescribeModern(request) => {
+                    Reply::DescribeModern(modern::describe::describe(groups, turn, request))
+                }
+                Request::List(filter) => Reply::List(describe::list(groups, turn, &filter)),
+                Request::Delete(ids) => Reply::Delete(describe::delete(groups, offsets, turn, ids)),
+                Request::DeleteOffsets(request) => {
+                    Reply::DeleteOffsets(offsets.delete(groups, turn, request))
+                }
+                Request::EndTransaction(ended) => {
+                    turn.out.records.push(GroupRecord::Ended(ended));
+                    Reply::EndTransaction
+                }
+                Request::Progress(max) => Reply::Progress(describe::progress(groups, offsets, max)),
+                Request::TopicsDeleted(topics) => {
+                    turn.out.records = offsets.of_deleted(&topics);
+                    shared::topics_deleted(groups, turn, &topics);
+                    Reply::TopicsDeleted
+                }
+            };
+            turn.reply(ticket, reply);
         })
     }
 
@@ -197,13 +225,14 @@ impl Machine for Coordinator {
                     expiry::forget(&group, &mut self.deadlines);
                 }
             }
-            GroupRecord::Foreign { kind, group, key, value } => {
-                if value.is_some() && self.groups.classic(group).is_some_and(ClassicGroup::is_simple) {
-                    self.groups.remove(group);
+            GroupRecord::Modern(record) => {
+                if self.groups.replay_modern(record) {
+                    self.keep_offsets(&record.group);
                 }
-                let is_gone = self.groups.replay_foreign(*kind, group, key, value.is_some());
-                if is_gone && self.offsets.of_group(group).next().is_some() {
-                    self.hold_offsets(group);
+            }
+            GroupRecord::Foreign { group, key, value } => {
+                if self.groups.replay_foreign(group, key, value.is_some()) {
+                    self.keep_offsets(group);
                 }
             }
         }
@@ -216,6 +245,11 @@ impl Machine for Coordinator {
     fn on_deadline(&mut self, now: Timestamp) -> GroupOutcome {
         let Some(timer) = self.deadlines.pop_due(now) else { return Outcome::default() };
         self.turn(now, |groups, offsets, turn| match timer {
+            Timer::Session(group, member) if groups.modern(&group).is_some() => {
+                removal::session_ended(groups, turn, &group, member)
+            }
+            Timer::Rebalance(group, member) => removal::rebalance_ended(groups, turn, &group, member),
+            Timer::Converted(group) => expiry::watch_converted(groups, turn, &group),
             Timer::Session(group, member) => expiry::session(groups, turn, &group, &member),
             Timer::Join(group) => expiry::join(groups, turn, &group),
             Timer::Sync(group) => expiry::sync(groups, turn, &group),

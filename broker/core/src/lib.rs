@@ -15,4 +15,5 @@ pub mod principal;
 pub mod quota;
 pub mod raft;
 pub mod session;
+pub mod share;
 pub mod transaction;

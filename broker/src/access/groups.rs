@@ -13,7 +13,10 @@ use milena_protocol::messages::offset_fetch::{
 };
 use milena_protocol::messages::*;
 
-use super::{Access, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, message, refused};
+use super::{
+    Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, message,
+    refused,
+};
 
 /// Requests of members, which read for the group.
 macro_rules! of_members {
@@ -44,12 +47,18 @@ impl Guard for FindCoordinatorRequest {
     fn guard(&mut self, access: &Access) -> Guarded<FindCoordinatorResponse> {
         /// The numbers of what is looked for.
         const TRANSACTION: i8 = 1;
-        let is_transaction = self.key_type == TRANSACTION;
-        let may = |key: &ByteString| match is_transaction {
-            true => access.may_transaction(Operation::Describe, key),
-            false => access.may_group(Operation::Describe, key),
+        const SHARE: i8 = 2;
+        let key_type = self.key_type;
+        let may = |key: &ByteString| match key_type {
+            TRANSACTION => access.may_transaction(Operation::Describe, key),
+            SHARE => access.may_cluster(Operation::ClusterAction),
+            _ => access.may_group(Operation::Describe, key),
         };
-        let error_code = if is_transaction { TRANSACTION_REFUSED } else { GROUP_REFUSED };
+        let error_code = match key_type {
+            TRANSACTION => TRANSACTION_REFUSED,
+            SHARE => CLUSTER_REFUSED,
+            _ => GROUP_REFUSED,
+        };
         if access.version < 4 {
             return match may(&self.key) {
                 true => Guarded::Go(None),

@@ -1,6 +1,7 @@
 //! DeleteGroups (key 42, versions 0-2): remove groups without members, their offsets included.
 //!
 //! - A group with members is NON_EMPTY_GROUP, an unknown one GROUP_ID_NOT_FOUND, each by itself.
+//! - The state of a share group is deleted at its share coordinators first.
 //! - A group that is named twice is answered once.
 
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use milena_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 
+use crate::api::modern_groups::delete_state;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -33,6 +35,11 @@ pub(crate) async fn handle(
 }
 
 async fn delete(broker: &Arc<Broker>, id: &ByteString) -> ErrorCode {
+    if let Err(refusal) = delete_state(broker, id, None).await
+        && refusal.code != ErrorCode::GroupIdNotFound
+    {
+        return refusal.code;
+    }
     match broker.coordinators.call(id, DeleteGroups(vec![id.clone()])).await {
         Ok(results) => results.first().map_or(ErrorCode::UnknownServerError, |(_, error)| *error),
         Err(error) => error,

@@ -44,7 +44,7 @@ mod wait;
 use preferred::Selector;
 
 /// The longest a request waits for records, whatever it asks for.
-const MAX_WAIT: Duration = Duration::from_secs(5 * 60);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(5 * 60);
 const READ_COMMITTED: i8 = 1;
 const CONSUMER: i32 = -1;
 /// From this version on consumers may read from followers (KIP-392).

@@ -3,18 +3,20 @@
 //! - Up to version 3 one key, from version 4 on a list of keys with an answer each (KIP-699).
 //! - The first look-up creates `__consumer_offsets`, or `__transaction_state`; until its partition has a leader the answer
 //!   is COORDINATOR_NOT_AVAILABLE, which clients retry.
-//! - Share groups (key type 2) have no coordinator: a fixed, final error, so that no client waits for one. Unknown key types
-//!   are INVALID_REQUEST.
+//! - From version 6 on brokers look up the coordinator of a share partition, `group:topic id:partition`, in `__share_group_state`.
+//! - Unknown key types are INVALID_REQUEST.
 
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use milena_core::metadata::topic_name::SHARE_GROUP_STATE;
+use milena_core::share::ShareKey;
 use milena_protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use milena_protocol::{ErrorCode, PartitionIndex};
 
-use crate::api::{coordinator_topics, unbuilt};
+use crate::api::coordinator_topics;
 use crate::broker::Broker;
 use crate::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::request::RequestContext;
@@ -59,7 +61,11 @@ async fn find(broker: &Arc<Broker>, context: &RequestContext, key_type: i8, key:
                 coordinator_topics::partition_for(broker, context, &key, |broker| &broker.transactions);
             leader(broker, context, TRANSACTIONS_TOPIC, partition.await)
         }
-        SHARE if context.version >= 6 => Err(unbuilt::SHARE_GROUP),
+        SHARE if context.version >= 6 && ShareKey::parse(&key).is_some() => {
+            let partition =
+                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.share_states);
+            leader(broker, context, SHARE_GROUP_STATE, partition.await)
+        }
         _ => Err(ErrorCode::InvalidRequest),
     };
     let error = match found {

@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 
-use bytestring::ByteString;
 use milena_core::group::{JoinGroup, JoinRefused, Joined, Protocol};
 use milena_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use milena_protocol::{ErrorCode, Uuid};
@@ -54,8 +53,7 @@ fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroup {
         member: request.member_id,
         instance: request.group_instance_id,
         client_id: context.client_id.clone(),
-        // As Java prints an address without a name.
-        client_host: ByteString::from(format!("/{}", context.peer.ip().to_canonical())),
+        client_host: context.client_host(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: match context.version {
             0 => request.session_timeout_ms,

@@ -43,7 +43,7 @@ pub(crate) async fn handle(
     let commit = CommitOffsets {
         caller,
         retention_time_ms: request.retention_time_ms,
-        names_unknown_groups: context.version >= 9,
+        knows_member_epochs: context.version >= 9,
         topics: known.clone(),
         transaction: None,
     };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use futures::{StreamExt as _, stream};
-use milena_core::group::{FetchOffsets, TopicOffsets};
+use milena_core::group::{Caller, FetchOffsets, TopicOffsets};
 use milena_protocol::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -72,8 +72,13 @@ async fn fetch(
     requires_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let (asked, unknown) = resolve(broker, context, request.topics.clone());
-    let fetch = FetchOffsets { group: request.group_id.clone(), topics: asked, requires_stable };
-    match broker.coordinators.call(&request.group_id, fetch).await {
+    let caller = (request.member_id.is_some() || request.member_epoch >= 0).then(|| Caller {
+        member: request.member_id.clone().unwrap_or_default(),
+        generation: request.member_epoch,
+        ..Caller::default()
+    });
+    let fetch = FetchOffsets { group: request.group_id.clone(), caller, topics: asked, requires_stable };
+    match broker.coordinators.call(&request.group_id, fetch).await.flatten() {
         Ok(topics) => {
             let known = topics.into_iter().filter_map(|topic| respond(broker, context, topic));
             OffsetFetchResponseGroup {

@@ -64,7 +64,7 @@ async fn commit(
             generation: request.generation_id,
         },
         retention_time_ms: -1,
-        names_unknown_groups: false,
+        knows_member_epochs: false,
         topics,
         transaction: Some(TransactionPart {
             producer: ProducerId(request.producer_id),

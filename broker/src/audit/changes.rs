@@ -98,6 +98,8 @@ changing! {
         None => vec!["Topic:*".to_owned()],
     };
     DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
+    AlterShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
+    DeleteShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];
     alter_configs::AlterConfigsRequest: |it| {
         it.resources.iter().map(|of| {

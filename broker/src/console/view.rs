@@ -10,6 +10,7 @@ use milena_console::{Rights, Sample, View};
 use milena_core::access::{Kind, Operation};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
+use milena_core::share::{ShareKey, Tally};
 use milena_protocol::{FileSlice, LeaderEpoch, Offset, PartitionIndex, Records};
 
 use crate::access::Access;
@@ -78,6 +79,10 @@ impl View for BrokerView {
             Records::File(slice) if read.aborted.is_empty() => Some(slice),
             _ => None,
         }
+    }
+
+    fn tallies(&self) -> Vec<(ShareKey, Tally)> {
+        self.broker.shares.tallies()
     }
 
     fn sample(&self) -> Sample {

@@ -1,12 +1,13 @@
 //! Coordinators of groups, in `__consumer_offsets`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_core::config::Properties;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::group::{Coordinator, EndTransaction, GroupRecord, GroupSettings, Request};
-use milena_core::metadata::topic_name;
+use milena_core::metadata::{MetadataImage, topic_name};
 use milena_core::partition::{AppendOrigin, Marker};
 use milena_core::transaction::VERSION_WITH_EPOCHS;
 use milena_protocol::messages::control_records::EndTxnMarker;
@@ -14,19 +15,15 @@ use milena_protocol::records::{
     BatchBuilder, BatchError, BatchHeader, Compression, ControlRecordType, Record, RecordBatch,
     control_record_type,
 };
-use milena_protocol::{LeaderEpoch, Message as _, Timestamp, TopicId};
+use milena_protocol::{LeaderEpoch, Message as _, NodeId, Timestamp, TopicId};
 
-use super::kind::{Encoded, Kind, OutcomeOf, Settings, push};
+use super::kind::{Encoded, Kind, OutcomeOf, Settings, in_batches, push};
 
-/// A batch is closed before it grows beyond this, so that it stays below the default `max.message.bytes`. A record
-/// that is larger by itself is the log's to refuse.
-const BATCH_BYTES_MAX: usize = 1_000_000;
-
-pub(super) fn settings(properties: &Properties) -> Settings<GroupSettings> {
+pub(super) fn settings(node_id: NodeId, properties: &Properties) -> Settings<GroupSettings> {
     let codec = properties.int(&keys::OFFSETS_TOPIC_COMPRESSION_CODEC);
     let timeout_ms = properties.int(&keys::OFFSETS_COMMIT_TIMEOUT_MS);
     Settings {
-        machine: GroupSettings::from(properties),
+        machine: GroupSettings { node_id, ..GroupSettings::from(properties) },
         commit_timeout: Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default()),
         compression: i16::try_from(codec).ok().and_then(Compression::from_id).unwrap_or_default(),
     }
@@ -48,6 +45,10 @@ impl Kind for Coordinator {
         self.set_clock_ahead(ahead_ms);
     }
 
+    fn follow_metadata(&mut self, image: Arc<MetadataImage>) {
+        self.set_image(image);
+    }
+
     /// What belongs to a transaction is one batch, with the producer in its header.
     fn encode(records: &[GroupRecord], now: Timestamp, compression: Compression) -> Vec<Encoded> {
         let empty = || BatchBuilder::default().compression(compression);
@@ -60,17 +61,7 @@ impl Kind for Coordinator {
             }
             _ => {}
         }
-        let (mut batches, mut batch) = (Vec::new(), empty());
-        for record in records {
-            let (key, value) = record.encode();
-            let size = key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
-            if !batch.is_empty() && batch.size_bytes() + size > BATCH_BYTES_MAX {
-                batches.push(std::mem::replace(&mut batch, empty()).build());
-            }
-            push(&mut batch, now, &(key, value));
-        }
-        batches.push(batch.build());
-        batches.into_iter().map(|batch| (batch, AppendOrigin::Coordinator)).collect()
+        in_batches(records.iter().map(GroupRecord::encode), now, compression)
     }
 
     fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&GroupRecord)) -> Result<(), BatchError> {

@@ -1,14 +1,20 @@
 //! What differs from coordinator to coordinator: the machine, its topic, and how its records become batches.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::machine::{Machine, Outcome};
+use milena_core::metadata::MetadataImage;
 use milena_core::partition::AppendOrigin;
 use milena_protocol::records::{BatchBuilder, BatchError, Compression, NewRecord, RecordBatch};
-use milena_protocol::{LeaderEpoch, Timestamp, TopicId};
+use milena_protocol::{DecodeError, LeaderEpoch, Timestamp, TopicId};
+
+/// A batch is closed before it grows beyond this, so that it stays below the default `max.message.bytes`. A record
+/// that is larger by itself is the log's to refuse.
+const BATCH_BYTES_MAX: usize = 1_000_000;
 
 /// What a step of the machine yields.
 pub(super) type OutcomeOf<K> = Outcome<<K as Machine>::Record, <K as Machine>::Reply, <K as Machine>::Effect>;
@@ -37,6 +43,9 @@ pub(crate) trait Kind:
     /// Takes in how far the time of day is ahead of a clock that nobody sets.
     fn follow_clock(&mut self, _ahead_ms: i64) {}
 
+    /// Takes in the metadata, before each step.
+    fn follow_metadata(&mut self, _image: Arc<MetadataImage>) {}
+
     /// The batches of one step, in order.
     fn encode(records: &[Self::Record], now: Timestamp, compression: Compression) -> Vec<Encoded>;
 
@@ -63,4 +72,44 @@ pub(crate) struct Settings<S> {
 /// Puts a record into a batch.
 pub(super) fn push(batch: &mut BatchBuilder, now: Timestamp, (key, value): &(Bytes, Option<Bytes>)) {
     batch.push(NewRecord { timestamp: now, key: Some(key), value: value.as_deref(), headers: &[] });
+}
+
+/// Puts records into as few batches as their size allows.
+pub(super) fn in_batches(
+    records: impl Iterator<Item = (Bytes, Option<Bytes>)>,
+    now: Timestamp,
+    compression: Compression,
+) -> Vec<Encoded> {
+    let empty = || BatchBuilder::default().compression(compression);
+    let (mut batches, mut batch) = (Vec::new(), empty());
+    for (key, value) in records {
+        let size = key.len() + value.as_ref().map_or(0, Bytes::len);
+        if !batch.is_empty() && batch.size_bytes() + size > BATCH_BYTES_MAX {
+            batches.push(std::mem::replace(&mut batch, empty()).build());
+        }
+        push(&mut batch, now, &(key, value));
+    }
+    batches.push(batch.build());
+    batches.into_iter().map(|batch| (batch, AppendOrigin::Coordinator)).collect()
+}
+
+/// [`Kind::decode`] for a log without transactions.
+pub(super) fn read_plain<K: Kind>(
+    batch: &RecordBatch,
+    decode: impl Fn(Bytes, Option<Bytes>) -> Result<Option<K::Record>, DecodeError>,
+    take: &mut dyn FnMut(&K::Record),
+) -> Result<(), BatchError> {
+    if batch.header().attributes.is_control() {
+        return Ok(());
+    }
+    for record in batch.records()? {
+        let record = record?;
+        match record.key.map_or(Ok(None), |key| decode(key, record.value)) {
+            Ok(decoded) => decoded.iter().for_each(&mut *take),
+            Err(error) => {
+                tracing::error!(%error, topic = K::TOPIC, offset = %record.offset, "skip unreadable record")
+            }
+        }
+    }
+    Ok(())
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_core::machine::{Machine, Ticket};
+use milena_core::metadata::MetadataImage;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -35,6 +36,9 @@ pub(crate) struct Call<K: Machine> {
 /// Carries out what a machine wants to happen elsewhere.
 pub(super) type Effects<K> = Arc<dyn Fn(<K as Machine>::Effect) + Send + Sync>;
 
+/// Returns the newest metadata.
+pub(super) type Images = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
+
 /// Answers that wait until everything below `end` is committed.
 struct Parked<K: Machine> {
     end: Offset,
@@ -46,6 +50,7 @@ struct Parked<K: Machine> {
 pub(super) struct Terms<K: Kind> {
     pub(super) settings: Settings<K::Settings>,
     pub(super) effects: Effects<K>,
+    pub(super) image: Images,
     /// The first epoch of the leadership.
     pub(super) epoch: LeaderEpoch,
 }
@@ -77,6 +82,7 @@ pub(super) async fn run<K: Kind, J: Journal>(
         started: Instant::now(),
         settings: terms.settings,
         effects: terms.effects,
+        image: terms.image,
     };
     let now = serving.now();
     let first = serving.machine.begin(now, terms.epoch);
@@ -127,6 +133,7 @@ struct Serving<K: Kind, J> {
     machine: K,
     settings: Settings<K::Settings>,
     effects: Effects<K>,
+    image: Images,
     waiting: HashMap<Ticket, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
     parked: VecDeque<Parked<K>>,
     /// Effects that wait until everything below an offset is committed, however long that takes.
@@ -162,11 +169,12 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         }
     }
 
-    /// The time of day, once the timers know how it stands to a clock that nobody sets.
+    /// The time of day, once the machine has the metadata and knows how that time stands to a clock that nobody sets.
     fn now(&mut self) -> Timestamp {
         let now = now();
         let elapsed_ms = i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX);
         self.machine.follow_clock(now.0.saturating_sub(elapsed_ms));
+        self.machine.follow_metadata((self.image)());
         now
     }
 

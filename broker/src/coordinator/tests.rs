@@ -117,7 +117,12 @@ fn begin(
         ..GroupSettings::default()
     };
     let settings = Settings { machine: groups, commit_timeout, compression: Compression::None };
-    let terms = Terms { settings, effects: Arc::new(|never| match never {}), epoch: LeaderEpoch(0) };
+    let terms = Terms {
+        settings,
+        effects: Arc::new(|never| match never {}),
+        image: Arc::new(Arc::default),
+        epoch: LeaderEpoch(0),
+    };
     let (calls, received) = mpsc::channel(CALLS_MAX);
     let (serves, ready) = watch::channel(false);
     let stop = CancellationToken::new();
@@ -164,15 +169,20 @@ fn offsets(offset: i64) -> CommitOffsets {
     CommitOffsets {
         caller: Caller { group: "g".into(), generation: -1, ..Caller::default() },
         retention_time_ms: -1,
-        names_unknown_groups: true,
+        knows_member_epochs: true,
         topics: vec![topic],
         transaction: None,
     }
 }
 
 async fn fetch(calls: &mpsc::Sender<Call<Coordinator>>) -> Vec<Offset> {
-    let request = Request::Fetch(FetchOffsets { group: "g".into(), topics: None, requires_stable: false });
-    let Ok(Reply::Fetch(topics)) = ask(calls, request).await else { panic!("offsets") };
+    let request = Request::Fetch(FetchOffsets {
+        caller: None,
+        group: "g".into(),
+        topics: None,
+        requires_stable: false,
+    });
+    let Ok(Reply::Fetch(Ok(topics))) = ask(calls, request).await else { panic!("offsets") };
     topics.into_iter().flat_map(|topic: TopicOffsets| topic.partitions).map(|found| found.offset).collect()
 }
 

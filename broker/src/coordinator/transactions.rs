@@ -10,7 +10,7 @@ use milena_core::transaction::{TransactionRecord, TransactionSettings, Transacti
 use milena_protocol::records::{BatchBuilder, BatchError, Compression, RecordBatch};
 use milena_protocol::{LeaderEpoch, Timestamp};
 
-use super::kind::{Encoded, Kind, OutcomeOf, Settings, push};
+use super::kind::{Encoded, Kind, OutcomeOf, Settings, push, read_plain};
 
 pub(super) fn settings(properties: &Properties) -> Settings<TransactionSettings> {
     let timeout_ms = properties.int(&server::REQUEST_TIMEOUT_MS);
@@ -40,20 +40,6 @@ impl Kind for Transactions {
     }
 
     fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&TransactionRecord)) -> Result<(), BatchError> {
-        if batch.header().attributes.is_control() {
-            return Ok(());
-        }
-        for record in batch.records()? {
-            let record = record?;
-            let Some(key) = record.key else { continue };
-            match TransactionRecord::decode(key, record.value) {
-                Ok(Some(decoded)) => take(&decoded),
-                Ok(None) => {}
-                Err(error) => {
-                    tracing::error!(%error, offset = %record.offset, "skip unreadable record of a transaction")
-                }
-            }
-        }
-        Ok(())
+        read_plain::<Self>(batch, TransactionRecord::decode, take)
     }
 }

@@ -21,7 +21,8 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// Groups and partitions that the page shows, in the order of the groups.
 const ROWS_MAX: usize = 20_000;
 /// Every state of a group, so that none of them is missing when it is 0.
-const STATES: [&str; 4] = ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable"];
+const STATES: [&str; 6] =
+    ["Empty", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Stable"];
 
 /// See the file.
 #[derive(Debug, Default)]

@@ -82,7 +82,7 @@ impl Partition {
         }
     }
 
-    pub(super) fn flush(&self) -> Result<(), StorageError> {
+    pub(crate) fn flush(&self) -> Result<(), StorageError> {
         self.synced(self.log().flush())?;
         let mut state = self.lock();
         if state.held_from().is_some() {

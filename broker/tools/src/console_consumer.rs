@@ -18,6 +18,7 @@ use crate::reader::{Reader, Source};
 
 mod deserializer;
 mod format;
+pub(crate) mod share;
 
 use format::Format;
 
@@ -61,14 +62,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let group =
         properties.get("group.id").map(|group| client_options::member(&properties, group)).transpose()?;
     let source = source(&options, group.is_some())?;
-    let limits = Limits {
-        records: options.number::<i64>("max-messages")?.and_then(|count| u64::try_from(count).ok()),
-        silence: options
-            .number::<i64>("timeout-ms")?
-            .and_then(|ms| u64::try_from(ms).ok())
-            .map(Duration::from_millis),
-        skips_errors: options.has("skip-message-on-error"),
-    };
+    let limits = Limits::of(&options, "skip-message-on-error")?;
     // Without a broker there is nothing to print; Apache Kafka's tool waits for one for ever.
     cluster.ask(async || cluster.admin.connection().await).await?;
     let mut reader = Reader::new(&cluster.admin, source, (consumer, group));
@@ -143,6 +137,15 @@ struct Limits {
     records: Option<u64>,
     silence: Option<Duration>,
     skips_errors: bool,
+}
+
+impl Limits {
+    fn of(options: &Options, on_error: &str) -> Result<Self, Failure> {
+        let limit =
+            |name| Ok::<_, Failure>(options.number::<i64>(name)?.and_then(|it| u64::try_from(it).ok()));
+        let silence = limit("timeout-ms")?.map(Duration::from_millis);
+        Ok(Self { records: limit("max-messages")?, silence, skips_errors: options.has(on_error) })
+    }
 }
 
 #[derive(Default)]

@@ -7,8 +7,8 @@ use std::io::Write as _;
 
 use milena_client::ClientError;
 use milena_client::admin::{GroupListing, TopicPartition};
+use milena_core::group::compile_pattern;
 use milena_protocol::{ErrorCode, PartitionIndex};
-use regex::Regex;
 
 use crate::connect::Cluster;
 use crate::failure::Failure;
@@ -17,6 +17,7 @@ use crate::{Out, java};
 
 mod describe;
 mod reset;
+pub(crate) mod share;
 
 const ABOUT: &str = "List all consumer groups, describe a consumer group, delete consumer group info, or reset consumer group offsets.";
 const SPECS: &[Spec] = &[
@@ -61,8 +62,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     if let Some(pattern) = options.value("validate-regex") {
         return validate(pattern, out);
     }
-    let timeout = std::time::Duration::from_millis(options.number("timeout")?.unwrap_or(30_000));
-    let cluster = Cluster::of(&options, "kafka-consumer-groups")?.within(timeout);
+    let cluster = cluster(&options, "kafka-consumer-groups")?;
     check(&options, action)?;
     let done = match action {
         "list" => list(&options, &cluster, out).await,
@@ -71,9 +71,18 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "reset-offsets" => reset::run(&options, &cluster, out).await,
         _ => delete_offsets(&options, &cluster, out).await,
     };
+    reported("consumer", done, out)
+}
+
+fn cluster(options: &Options, tool: &str) -> Result<Cluster, Failure> {
+    let timeout = std::time::Duration::from_millis(options.number("timeout")?.unwrap_or(30_000));
+    Ok(Cluster::of(options, tool)?.within(timeout))
+}
+
+fn reported(kind: &str, done: Result<(), Failure>, out: &mut Out) -> Result<(), Failure> {
     match done {
         Err(Failure::Failed(message)) => {
-            Ok(writeln!(out, "\nError: Executing consumer group command failed due to {message}")?)
+            Ok(writeln!(out, "\nError: Executing {kind} group command failed due to {message}")?)
         }
         done => done,
     }
@@ -103,9 +112,9 @@ fn check(options: &Options, action: &str) -> Result<(), Failure> {
 }
 
 fn validate(pattern: &str, out: &mut Out) -> Result<(), Failure> {
-    let verdict = match Regex::new(pattern) {
+    let verdict = match compile_pattern(pattern) {
         Ok(_) => "valid".to_owned(),
-        Err(error) => format!("invalid: {}", error.to_string().lines().last().unwrap_or_default()),
+        Err(reason) => format!("invalid: {reason}"),
     };
     Ok(writeln!(out, "The regular expression `{pattern}` is {verdict}.")?)
 }
@@ -174,23 +183,36 @@ fn described(error: ClientError) -> Failure {
 }
 
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
     for group in wanted(options, cluster).await.map_err(described)? {
-        match cluster.ask(async || cluster.admin.delete_group(&group).await).await {
+        let result = cluster.ask(async || cluster.admin.delete_group(&group).await).await;
+        results.push((group, result.map_err(|error| java::cause(&error))));
+    }
+    print_deleted("consumer", results, out)
+}
+
+fn print_deleted(
+    kind: &str,
+    results: Vec<(String, Result<(), String>)>,
+    out: &mut Out,
+) -> Result<(), Failure> {
+    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    for (group, result) in results {
+        match result {
             Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => failed.push((group, java::cause(&error))),
+            Err(reason) => failed.push((group, reason)),
         }
     }
     let deleted = deleted.join(", ");
     if failed.is_empty() {
-        return Ok(writeln!(out, "Deletion of requested consumer groups ({deleted}) was successful.")?);
+        return Ok(writeln!(out, "Deletion of requested {kind} groups ({deleted}) was successful.")?);
     }
-    writeln!(out, "\nError: Deletion of some consumer groups failed:")?;
+    writeln!(out, "\nError: Deletion of some {kind} groups failed:")?;
     for (group, reason) in failed {
         writeln!(out, "* Group '{group}' could not be deleted due to: {reason}")?;
     }
     if !deleted.is_empty() {
-        writeln!(out, "\nThese consumer groups were deleted successfully: {deleted}")?;
+        writeln!(out, "\nThese {kind} groups were deleted successfully: {deleted}")?;
     }
     Ok(())
 }

@@ -55,13 +55,14 @@ type Out = BufWriter<io::Stdout>;
 const BROKERS: [&str; 2] = ["milena-broker", "kafka-server-start"];
 
 /// Names of the tools.
-const TOOLS: [&str; 23] = [
+const TOOLS: [&str; 25] = [
     "kafka-acls",
     "kafka-broker-api-versions",
     "kafka-cluster",
     "kafka-configs",
     "kafka-console-consumer",
     "kafka-console-producer",
+    "kafka-console-share-consumer",
     "kafka-consumer-groups",
     "kafka-consumer-perf-test",
     "kafka-delegation-tokens",
@@ -76,6 +77,7 @@ const TOOLS: [&str; 23] = [
     "kafka-producer-perf-test",
     "kafka-reassign-partitions",
     "kafka-run-class",
+    "kafka-share-groups",
     "kafka-storage",
     "kafka-topics",
     "kafka-transactions",
@@ -142,6 +144,8 @@ async fn run(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Fa
         "kafka-configs" => configs::run(arguments, out).await,
         "kafka-console-consumer" => console_consumer::run(arguments, out).await,
         "kafka-console-producer" => console_producer::run(arguments, out).await,
+        "kafka-console-share-consumer" => console_consumer::share::run(arguments, out).await,
+        "kafka-share-groups" => consumer_groups::share::run(arguments, out).await,
         "kafka-consumer-groups" => consumer_groups::run(arguments, out).await,
         "kafka-consumer-perf-test" => perf::consumer::run(arguments, out).await,
         "kafka-delegation-tokens" => delegation_tokens::run(arguments, out).await,

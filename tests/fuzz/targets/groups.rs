@@ -6,9 +6,11 @@
 use bytes::Bytes;
 use milena_core::group::{
     Caller, CommitOffsets, Coordinator, Described, FetchOffsets, GroupOutcome, GroupRecord, JoinGroup,
-    LeaveGroup, ListFilter, PartitionCommit, Protocol, Reply, Request, SyncGroup, TopicCommit,
+    LeaveGroup, ListFilter, MemberHeartbeat, ModernType, PartitionCommit, Protocol, Reply, Request,
+    SyncGroup, TopicCommit, compile_pattern,
 };
 use milena_core::machine::{Machine, Ticket};
+use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::{ByteString, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 
 use super::bounded;
@@ -76,6 +78,7 @@ fn act(input: &mut Input<'_>, random: u64) -> Request {
         generation: i32::from(input.byte()) - 1,
     };
     match kind & 0x07 {
+        1 if kind & 0x40 != 0 => Request::Member(Box::new(heartbeat(input, caller))),
         0 | 1 => Request::Join(join(input, &caller, random)),
         2 => {
             let assignments = vec![(text(input), Bytes::copy_from_slice(input.chunk()))];
@@ -87,6 +90,25 @@ fn act(input: &mut Input<'_>, random: u64) -> Request {
         6 => Request::Delete(vec![group]),
         _ => Request::TopicsDeleted(vec![(group, TopicId(Uuid::nil()))]),
     }
+}
+
+fn heartbeat(input: &mut Input<'_>, caller: Caller) -> MemberHeartbeat {
+    let is_share = input.byte() % 2 == 1 && caller.instance.is_none();
+    let pattern = Some(text(input))
+        .filter(|pattern| !is_share && pattern.len() < 8 && compile_pattern(pattern).is_ok());
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: caller.group,
+        member_id: caller.member,
+        member_epoch: caller.generation - 1,
+        instance_id: caller.instance,
+        rebalance_timeout_ms: i32::from(input.byte()) * 100,
+        subscribed_topic_names: Some(vec![text(input)]),
+        subscribed_topic_regex: pattern,
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let kind = if is_share { ModernType::Share } else { ModernType::Consumer };
+    MemberHeartbeat { kind, request, client_id: text(input), client_host: ByteString::new() }
 }
 
 fn text(input: &mut Input<'_>) -> ByteString {
@@ -122,7 +144,7 @@ fn commit(input: &mut Input<'_>, caller: Caller) -> CommitOffsets {
     CommitOffsets {
         caller,
         retention_time_ms: -1,
-        names_unknown_groups: false,
+        knows_member_epochs: false,
         topics: vec![topic],
         transaction: None,
     }
@@ -137,7 +159,12 @@ fn look_at(coordinator: &mut Coordinator, now: Timestamp) {
     let Reply::List(listed) = ask(Request::List(ListFilter::default())) else { panic!("a list") };
     let groups: Vec<ByteString> = listed.into_iter().map(|listed| listed.group).collect();
     for group in &groups {
-        ask(Request::Fetch(FetchOffsets { group: group.clone(), topics: None, requires_stable: false }));
+        ask(Request::Fetch(FetchOffsets {
+            caller: None,
+            group: group.clone(),
+            topics: None,
+            requires_stable: false,
+        }));
     }
     let Reply::Describe(described) = ask(Request::Describe(groups)) else { panic!("descriptions") };
     assert!(

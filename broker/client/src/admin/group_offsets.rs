@@ -24,6 +24,15 @@ pub struct CommittedOffset {
     pub leader_epoch: Option<LeaderEpoch>,
     /// What the member added.
     pub metadata: String,
+    /// In a share group: the records from the offset on that are not finished.
+    pub unfinished: Option<i64>,
+}
+
+impl CommittedOffset {
+    /// The records that the group has yet to read of a partition that ends at `end`.
+    pub fn lag(&self, end: i64) -> i64 {
+        self.unfinished.unwrap_or(end - self.offset.0).max(0)
+    }
 }
 
 /// Who commits, where it is a member.
@@ -112,6 +121,7 @@ pub(crate) async fn committed(
                    (index, offset, epoch, metadata): (i32, i64, i32, Option<ByteString>)| {
         if offset >= 0 {
             let committed = CommittedOffset {
+                unfinished: None,
                 offset: Offset(offset),
                 leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
                 metadata: metadata.unwrap_or_default().to_string(),

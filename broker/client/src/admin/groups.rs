@@ -4,11 +4,13 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::NodeId;
 use milena_protocol::messages::client_data::ConsumerProtocolAssignment;
+use milena_protocol::messages::consumer_group_describe::Assignment;
 use milena_protocol::messages::describe_groups::DescribedGroupMember;
 use milena_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
+    ListGroupsRequest,
 };
-use milena_protocol::{Message as _, PartitionIndex};
+use milena_protocol::{ErrorCode, Message as _, PartitionIndex};
 
 use super::{Admin, BrokerDescription, TopicPartition, text};
 use crate::{ClientError, Connection, Refused};
@@ -26,7 +28,16 @@ pub struct GroupListing {
     pub kind: String,
 }
 
-/// A classic group.
+/// The epochs of a group whose partitions the broker assigns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GroupEpochs {
+    /// Grows when members, subscriptions or topics change.
+    pub group: i32,
+    /// The group epoch that the target assignment was computed for.
+    pub target: i32,
+}
+
+/// A group.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupDescription {
     /// Its state, such as `Stable`.
@@ -35,14 +46,16 @@ pub struct GroupDescription {
     pub protocol_type: String,
     /// The assignor that they agreed on.
     pub protocol: String,
+    /// `None` for a classic group.
+    pub epochs: Option<GroupEpochs>,
     /// Its members.
     pub members: Vec<MemberDescription>,
     /// The broker that coordinates it.
     pub coordinator: BrokerDescription,
 }
 
-/// A member of a classic group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A member of a group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberDescription {
     /// The id that it was given.
     pub id: String,
@@ -54,6 +67,12 @@ pub struct MemberDescription {
     pub host: String,
     /// The partitions that it reads, if it is a consumer.
     pub partitions: Vec<TopicPartition>,
+    /// `None` in a classic group.
+    pub epoch: Option<i32>,
+    /// In a consumer group: the partitions that it will have when the rebalance has ended.
+    pub target: Option<Vec<TopicPartition>>,
+    /// It speaks the classic protocol in a consumer group.
+    pub is_classic: bool,
 }
 
 impl Admin {
@@ -81,7 +100,7 @@ impl Admin {
         })
     }
 
-    pub(super) async fn coordinator_of(&self, group: &str) -> Result<Connection, ClientError> {
+    pub(crate) async fn coordinator_of(&self, group: &str) -> Result<Connection, ClientError> {
         let coordinator = self.coordinator(group).await?;
         self.broker(coordinator.id).await
     }
@@ -109,9 +128,13 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// Describes a classic group. One that does not exist is `Dead`, or GROUP_ID_NOT_FOUND from newer brokers.
+    /// Describes a consumer group or a classic group. An unknown group is `Dead`, or GROUP_ID_NOT_FOUND from newer brokers.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let coordinator = self.coordinator(group).await?;
+        match self.describe_consumer_group(group, coordinator.clone()).await {
+            Err(error) if is_of_other_type(&error) => {}
+            described => return described,
+        }
         let request =
             DescribeGroupsRequest { groups: vec![text(group)], include_authorized_operations: false };
         let response = self.broker(coordinator.id).await?.send(&request).await?;
@@ -121,7 +144,43 @@ impl Admin {
             state: described.group_state.to_string(),
             protocol_type: described.protocol_type.to_string(),
             protocol: described.protocol_data.to_string(),
+            epochs: None,
             members: described.members.into_iter().map(member).collect(),
+            coordinator,
+        })
+    }
+
+    async fn describe_consumer_group(
+        &self,
+        group: &str,
+        coordinator: BrokerDescription,
+    ) -> Result<GroupDescription, ClientError> {
+        let request = ConsumerGroupDescribeRequest {
+            group_ids: vec![text(group)],
+            include_authorized_operations: false,
+        };
+        let described =
+            self.broker(coordinator.id).await?.send(&request).await?.groups.pop().unwrap_or_default();
+        Refused::check(described.error_code, described.error_message.as_ref())?;
+        let named = |all: Assignment| {
+            sorted(all.topic_partitions.into_iter().map(|it| (it.topic_name, it.partitions)))
+        };
+        let members = described.members.into_iter().map(|member| MemberDescription {
+            id: member.member_id.to_string(),
+            instance: member.instance_id.as_ref().map(ToString::to_string),
+            client_id: member.client_id.to_string(),
+            host: member.client_host.to_string(),
+            partitions: named(member.assignment),
+            epoch: Some(member.member_epoch),
+            target: Some(named(member.target_assignment)),
+            is_classic: member.member_type == 0,
+        });
+        Ok(GroupDescription {
+            state: described.group_state.to_string(),
+            protocol_type: "consumer".to_owned(),
+            protocol: described.assignor_name.to_string(),
+            epochs: Some(GroupEpochs { group: described.group_epoch, target: described.assignment_epoch }),
+            members: members.collect(),
             coordinator,
         })
     }
@@ -142,16 +201,30 @@ fn member(member: DescribedGroupMember) -> MemberDescription {
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
         partitions: partitions(member.member_assignment),
+        ..MemberDescription::default()
     }
 }
 
 /// What other programs than consumers assign to each other is theirs.
 fn partitions(assignment: Bytes) -> Vec<TopicPartition> {
     let assignment = ConsumerProtocolAssignment::from_versioned_bytes(assignment).unwrap_or_default();
-    let topics = assignment.assigned_partitions.into_iter().flat_map(|topic| {
-        let name: ByteString = topic.topic;
-        topic.partitions.into_iter().map(move |index| (name.to_string(), PartitionIndex(index)))
-    });
+    sorted(assignment.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions)))
+}
+
+/// Whether the cluster has no such group of the type that was asked for.
+pub(super) fn is_of_other_type(error: &ClientError) -> bool {
+    use ErrorCode::{GroupIdNotFound, InvalidGroupId, UnsupportedVersion};
+    match error {
+        ClientError::Refused(refused) => {
+            matches!(refused.code, GroupIdNotFound | InvalidGroupId | UnsupportedVersion)
+        }
+        other => matches!(other, ClientError::Version { .. }),
+    }
+}
+
+pub(super) fn sorted(topics: impl Iterator<Item = (ByteString, Vec<i32>)>) -> Vec<TopicPartition> {
+    let topics = topics
+        .flat_map(|(name, all)| all.into_iter().map(move |index| (name.to_string(), PartitionIndex(index))));
     let mut partitions: Vec<_> = topics.collect();
     partitions.sort();
     partitions

@@ -83,7 +83,10 @@ impl Collector<'_> {
 
     async fn groups(&mut self, broker: NodeId) -> Result<(), ClientError> {
         for group in self.admin.list_groups_at(broker).await? {
-            let committed = self.admin.group_offsets_at(broker, &group.id).await?;
+            let committed = match &*group.kind {
+                "share" => self.admin.any_group_offsets(&group.id).await?,
+                _ => self.admin.group_offsets_at(broker, &group.id).await?,
+            };
             let id = ByteString::from(group.id);
             let lags = self.lags(&id, committed);
             self.next.groups.insert(id, GroupFigures { state: group.state, kind: group.kind, lags });
@@ -100,7 +103,7 @@ impl Collector<'_> {
         for (key, committed) in committed {
             let Some(end) = self.partition(&key).map(|partition| partition.end) else { continue };
             let sum = sums.entry(key.0).or_insert(Some(0));
-            *sum = sum.zip(end).map(|(sum, end)| sum + (end - committed.offset.0).max(0));
+            *sum = sum.zip(end).map(|(sum, end)| sum + committed.lag(end));
         }
         let former = self.former.groups.get(group);
         let with_history = |(topic, lag): (String, Option<i64>)| {

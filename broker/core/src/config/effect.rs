@@ -3,7 +3,7 @@
 //! The lists are checked against the source by `tests/reference`: a key is obeyed when something outside the registry
 //! reads it.
 
-use super::{Key, broker, topic};
+use super::{Key, broker, group, topic};
 
 /// What comes of setting a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub fn of_broker(key: &Key) -> Effect {
     let among = |names: &[&str]| names.contains(&key.name);
     let defaults = topic::KEYS.iter().filter(|topic| topic::synonyms(topic).iter().any(|s| s.key == key));
     match () {
-        () if among(OBEYED) => Effect::Obeyed,
+        () if among(OBEYED) || is_of_served_groups(key) => Effect::Obeyed,
         () if among(UNNEEDED) => Effect::Unneeded,
         () if OF_MECHANISMS.iter().any(|start| key.name.starts_with(start))
             && !key.name.ends_with("class") =>
@@ -45,6 +45,16 @@ pub fn of_broker(key: &Key) -> Effect {
         () if among(REFUSED) || broker::is_security(key.name) => Effect::Refused,
         () => defaults.map(|topic| of_topic(topic)).next().unwrap_or(Effect::Kept),
     }
+}
+
+/// Whether a broker key is the default or a bound of a key of consumer groups or share groups.
+pub fn is_of_served_groups(key: &Key) -> bool {
+    let Some((kind @ ("consumer" | "share"), rest)) =
+        key.name.strip_prefix("group.").and_then(|it| it.split_once('.'))
+    else {
+        return false;
+    };
+    group::key(&format!("{kind}.{}", rest.trim_start_matches("min.").trim_start_matches("max."))).is_some()
 }
 
 /// What comes of setting a topic key.
@@ -107,10 +117,18 @@ const OBEYED: &[&str] = &[
     "delete.topic.enable",
     "early.start.listeners",
     "fetch.max.bytes",
+    "group.consumer.assignors",
+    "group.consumer.max.size",
+    "group.consumer.migration.policy",
+    "group.consumer.regex.refresh.interval.ms",
+    "group.coordinator.rebalance.protocols",
     "group.initial.rebalance.delay.ms",
     "group.max.session.timeout.ms",
     "group.max.size",
     "group.min.session.timeout.ms",
+    "group.share.initialize.retry.interval.ms",
+    "group.share.max.share.sessions",
+    "group.share.max.size",
     "initial.broker.registration.timeout.ms",
     "inter.broker.listener.name",
     "internal.metadata.log.segment.bytes",
@@ -193,9 +211,14 @@ const OBEYED: &[&str] = &[
     "sasl.server.max.receive.size",
     "security.inter.broker.protocol",
     "server.max.startup.time.ms",
+    "share.coordinator.snapshot.update.records.per.snapshot",
+    "share.coordinator.state.topic.compression.codec",
+    "share.coordinator.state.topic.min.isr",
     "share.coordinator.state.topic.num.partitions",
+    "share.coordinator.state.topic.prune.interval.ms",
     "share.coordinator.state.topic.replication.factor",
     "share.coordinator.state.topic.segment.bytes",
+    "share.coordinator.write.timeout.ms",
     "socket.connection.setup.timeout.max.ms",
     "socket.connection.setup.timeout.ms",
     "socket.listen.backlog.size",
@@ -244,6 +267,8 @@ const UNNEEDED: &[&str] = &[
     "group.coordinator.background.threads",
     "group.coordinator.cached.buffer.max.bytes",
     "group.coordinator.threads",
+    "group.share.assignors",
+    "group.share.persister.class.name",
     "internal.metadata.delete.delay.millis",
     "kafka.metrics.polling.interval.secs",
     "kafka.metrics.reporters",
@@ -263,6 +288,7 @@ const UNNEEDED: &[&str] = &[
     "security.providers",
     "share.coordinator.append.linger.ms",
     "share.coordinator.cached.buffer.max.bytes",
+    "share.coordinator.cold.partition.snapshot.interval.ms",
     "share.coordinator.load.buffer.size",
     "share.coordinator.threads",
     "share.fetch.purgatory.purge.interval.requests",

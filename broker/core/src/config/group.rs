@@ -2,7 +2,38 @@
 //!
 //! Source: `GroupConfig` of Apache Kafka 4.3.1.
 
-use super::{ConfigError, Key, Valid, Value, broker, table::keys};
+use bytestring::ByteString;
+use milena_protocol::NodeId;
+
+use super::effective::Layers;
+use super::{ConfigError, Key, Properties, Valid, Value, broker, table::keys};
+use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
+
+/// The values in effect for one group at one broker.
+pub struct GroupConfig<'a>(Layers<'a>);
+
+impl<'a> GroupConfig<'a> {
+    /// Of `group` at the broker `node`, which was started with `file`.
+    pub fn new(image: &'a MetadataImage, node: NodeId, file: &'a Properties, group: &ByteString) -> Self {
+        Self(image.layers(node, Some(&ConfigResource::new(ResourceType::Group, group.clone())), file))
+    }
+
+    /// A stored value that no longer parses counts as unset.
+    pub(crate) fn text(&self, key: &'static Key) -> String {
+        let mut values = self.0.group(key).into_iter().filter_map(|found| found.value);
+        values.find(|value| key.parse(value).is_ok()).unwrap_or_default().trim().to_owned()
+    }
+
+    /// A value of the group is kept within the broker's bounds, which may have changed since it was set.
+    pub(crate) fn int(&self, key: &'static Key) -> i32 {
+        let mut value: i64 = self.text(key).parse().unwrap_or_default();
+        if self.0.own.is_some_and(|own| own.contains_key(key.name)) {
+            value = bound(key, "min", self.0.file).map_or(value, |(_, least)| value.max(least));
+            value = bound(key, "max", self.0.file).map_or(value, |(_, most)| value.min(most));
+        }
+        i32::try_from(value).unwrap_or(i32::MAX)
+    }
+}
 
 /// The group key called `name`.
 pub fn key(name: &str) -> Option<&'static Key> {
@@ -15,27 +46,27 @@ pub fn synonym(key: &Key) -> Option<&'static Key> {
 }
 
 /// Checks the whole set of values that a group would have of its own.
-pub fn validate<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), ConfigError> {
+pub fn validate<'a>(
+    values: impl Iterator<Item = (&'a str, &'a str)>,
+    file: &Properties,
+) -> Result<(), ConfigError> {
     for (name, value) in values {
         let key = key(name).ok_or_else(|| ConfigError(format!("Unknown group config name: {name}")))?;
         let value = key.parse(value)?;
-        check_bounds(key, &value)?;
+        check_bounds(key, &value, file)?;
     }
     Ok(())
 }
 
-/// Brokers bound what groups may set. The bounds are those of a broker that sets none itself.
-fn check_bounds(key: &Key, value: &Value) -> Result<(), ConfigError> {
-    let (Value::Integer(value), Some((kind, rest))) = (value, key.name.split_once('.')) else {
-        return Ok(());
-    };
-    let bound = |which: &str| {
-        let name = match key.name {
-            "streams.num.standby.replicas" => format!("group.{kind}.{which}.standby.replicas"),
-            _ => format!("group.{kind}.{which}.{rest}"),
-        };
-        broker::key(&name).and_then(|key| Some((name, key.default?.parse::<i64>().ok()?)))
-    };
+/// The broker key that is the `min` or the `max` of what groups may set, and its value.
+fn bound(key: &Key, which: &str, file: &Properties) -> Option<(String, i64)> {
+    let (kind, rest) = key.name.split_once('.')?;
+    let name = format!("group.{kind}.{which}.{}", rest.trim_start_matches("num."));
+    broker::key(&name).and_then(|key| file.integer(key)).map(|value| (name, value))
+}
+
+fn check_bounds(key: &Key, value: &Value, file: &Properties) -> Result<(), ConfigError> {
+    let Value::Integer(value) = value else { return Ok(()) };
     let refused = |reason: &str, (name, bound): (String, i64)| {
         let message = format!(
             "Invalid value {value} for configuration {}: Value must be {reason} {bound}, because of {name}",
@@ -43,10 +74,10 @@ fn check_bounds(key: &Key, value: &Value) -> Result<(), ConfigError> {
         );
         Err(ConfigError(message))
     };
-    if let Some(least) = bound("min").filter(|(_, least)| value < least) {
+    if let Some(least) = bound(key, "min", file).filter(|(_, least)| value < least) {
         return refused("at least", least);
     }
-    if let Some(most) = bound("max").filter(|(_, most)| value > most) {
+    if let Some(most) = bound(key, "max", file).filter(|(_, most)| value > most) {
         return refused("no more than", most);
     }
     Ok(())

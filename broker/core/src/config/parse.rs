@@ -190,7 +190,7 @@ fn is_number(text: &str) -> bool {
 }
 
 fn offset_reset(key: &Key, text: &str) -> Result<(), ConfigError> {
-    let by_duration = || text.strip_prefix("by_duration:").is_some_and(is_positive_duration);
+    let by_duration = || text.strip_prefix("by_duration:").and_then(duration_ms).is_some();
     if ["latest", "earliest"].contains(&text) || by_duration() {
         return Ok(());
     }
@@ -198,23 +198,18 @@ fn offset_reset(key: &Key, text: &str) -> Result<(), ConfigError> {
     Err(invalid(key, text, reason))
 }
 
-/// `PnDTnHnMn.nS` with at least one number and no sign.
-fn is_positive_duration(text: &str) -> bool {
-    let Some(rest) = text.strip_prefix('P') else { return false };
-    let (days, time) = rest.split_once('T').map_or((rest, None), |(days, time)| (days, Some(time)));
-    let are_days = days.is_empty() || days.strip_suffix('D').is_some_and(is_number);
-    let is_time = |time: &str| {
-        let mut rest = time;
-        for unit in ['H', 'M', 'S'] {
-            if let Some((number, after)) = rest.split_once(unit) {
-                let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
-                if !is_number(whole) || !is_number(part) || (unit != 'S' && number.contains('.')) {
-                    return false;
-                }
-                rest = after;
-            }
+/// Reads `PnDTnHnMn.nS` with at least one number and no sign.
+pub(crate) fn duration_ms(text: &str) -> Option<i64> {
+    let rest = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
+    let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
+    let (mut parts, mut seconds) = ([days, time], 0.0);
+    for (part, unit, unit_seconds) in [(0, 'D', 86_400.0), (1, 'H', 3_600.0), (1, 'M', 60.0), (1, 'S', 1.0)] {
+        if let Some((number, after)) = parts[part].split_once(unit) {
+            let (whole, fraction) = number.split_once('.').filter(|_| unit == 'S').unwrap_or((number, "0"));
+            seconds += unit_seconds
+                * number.parse::<f64>().ok().filter(|_| is_number(whole) && is_number(fraction))?;
+            parts[part] = after;
         }
-        !time.is_empty() && rest.is_empty()
-    };
-    are_days && time.map_or(!days.is_empty(), is_time)
+    }
+    (parts == ["", ""]).then_some((seconds * 1000.0) as i64)
 }

@@ -147,7 +147,9 @@ impl Controller {
                 name.map_err(|message| Refusal::new(ErrorCode::InvalidTopicException, message))?;
                 topic::validate(judged).map_err(invalid(ErrorCode::InvalidConfig))
             }
-            ResourceType::Group => group::validate(judged).map_err(invalid(ErrorCode::InvalidConfig)),
+            ResourceType::Group => {
+                group::validate(judged, &self.settings.properties).map_err(invalid(ErrorCode::InvalidConfig))
+            }
             ResourceType::ClientMetrics => {
                 client_metrics::validate(judged).map_err(|(code, error)| Refusal::new(code, error.0))
             }

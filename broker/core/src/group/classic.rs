@@ -19,13 +19,13 @@ use milena_protocol::messages::client_data::consumer_protocol_subscription::Cons
 use milena_protocol::messages::group_records::{GroupMetadataKey, GroupMetadataValue};
 use milena_protocol::{Decoder, ErrorCode, Message, Timestamp};
 
-use super::foreign::ForeignGroup;
 use super::member::{Member, owned};
 use super::record::GroupRecord;
 use super::request::{Joined, JoinedMember, Protocol};
+use super::table::Group;
 
 /// The protocol type whose metadata the coordinator can read.
-const CONSUMER: &str = "consumer";
+pub(super) const CONSUMER: &str = "consumer";
 
 /// Where the group stands; a dead group is one that is not in the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(super) struct ClassicGroup {
     /// A static member that becomes part of the group when its record is replayed.
     pub(super) arriving: Option<Member>,
     /// A group of another type whose place it takes, until the records of that are removed.
-    pub(super) replaces: Option<ForeignGroup>,
+    pub(super) replaces: Option<Box<Group>>,
 }
 
 impl ClassicGroup {
@@ -103,11 +103,6 @@ impl ClassicGroup {
             arriving: None,
             replaces: None,
         }
-    }
-
-    /// Whether it exists through its offsets alone; the log has no record of it.
-    pub(super) fn is_simple(&self) -> bool {
-        self.is(State::Empty) && self.since.is_none() && self.protocol_type.is_none()
     }
 
     pub(super) fn is(&self, state: State) -> bool {

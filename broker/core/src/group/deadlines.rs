@@ -14,6 +14,10 @@ pub(super) enum Timer {
     Join(ByteString),
     /// The group has waited long enough for members to sync.
     Sync(ByteString),
+    /// A member of a consumer group has had its time to give up partitions, or to join and sync.
+    Rebalance(ByteString, ByteString),
+    /// The records that change the type of a group are replayed.
+    Converted(ByteString),
     /// Offsets may have expired.
     Retention,
 }
@@ -34,6 +38,13 @@ impl Deadlines {
         let at = at.plus_ms(-self.ahead_ms);
         self.by_time.insert((at, timer.clone()));
         self.by_timer.insert(timer, at);
+    }
+
+    /// Starts `timer` unless it runs.
+    pub(super) fn start(&mut self, timer: Timer, at: Timestamp) {
+        if !self.by_timer.contains_key(&timer) {
+            self.set(timer, at);
+        }
     }
 
     /// Stops `timer` if it runs.

@@ -5,7 +5,7 @@ use milena_protocol::{ErrorCode, PartitionIndex};
 
 use super::Turn;
 use super::classic::{ClassicGroup, State};
-use super::foreign::ForeignGroup;
+use super::modern::ModernGroup;
 use super::offsets::Offsets;
 use super::record::GroupRecord;
 use super::request::{Described, Description, ListFilter, Listed, Progress};
@@ -13,6 +13,7 @@ use super::table::Groups;
 
 /// Kafka's name of this type of group.
 const CLASSIC: &str = "classic";
+const STREAMS: &str = "streams";
 
 pub(super) fn describe(groups: &Groups, ids: Vec<ByteString>) -> Vec<(ByteString, Described)> {
     let described = |id: &ByteString| match groups.classic(id) {
@@ -37,22 +38,26 @@ pub(super) fn list(groups: &Groups, turn: &Turn<'_>, filter: &ListFilter) -> Vec
     let passes = |names: &[ByteString], name: &str| {
         names.is_empty() || names.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
     };
-    let others =
-        groups.foreigners().map(|(id, group)| foreign(id, group, groups.has_members(group, turn.now)));
-    let listed = groups.classics().map(listed).chain(others);
+    let others = groups.foreigners().map(|(id, group)| foreign(id, groups.has_members(group, turn.now)));
+    let listed = groups.classics().map(listed).chain(groups.moderns().map(modern)).chain(others);
     let passes =
         |group: &Listed| passes(&filter.types, group.group_type) && passes(&filter.states, group.state);
     listed.filter(passes).collect()
 }
 
 /// Whether its members have come to terms is not known here.
-fn foreign(id: &ByteString, group: &ForeignGroup, has_members: bool) -> Listed {
+fn foreign(id: &ByteString, has_members: bool) -> Listed {
     Listed {
         group: id.clone(),
-        protocol_type: group.kind.name().into(),
+        protocol_type: STREAMS.into(),
         state: if has_members { State::Stable } else { State::Empty }.name(),
-        group_type: group.kind.name(),
+        group_type: STREAMS,
     }
+}
+
+fn modern(group: &ModernGroup) -> Listed {
+    let name = group.kind.name();
+    Listed { group: group.id.clone(), protocol_type: name.into(), state: group.state(), group_type: name }
 }
 
 fn listed(group: &ClassicGroup) -> Listed {
@@ -68,7 +73,8 @@ fn listed(group: &ClassicGroup) -> Listed {
 pub(super) fn progress(groups: &Groups, offsets: &Offsets, max: usize) -> Vec<Progress> {
     let mut room = max;
     let classic = groups.classics().map(|group| (&group.id, group.members.len(), group.generation));
-    let all = classic.chain(groups.foreigners().map(|(id, _)| (id, 0, 0)));
+    let modern = groups.moderns().map(|group| (&group.id, group.len(), group.epoch));
+    let all = classic.chain(modern).chain(groups.foreigners().map(|(id, _)| (id, 0, 0)));
     let progress = |(id, members, generation): (&ByteString, usize, i32)| {
         let offsets = offsets.of_group(id).take(room);
         let offsets = offsets.map(|(topic, partition, committed)| {
@@ -89,15 +95,16 @@ pub(super) fn delete(
     ids: Vec<ByteString>,
 ) -> Vec<(ByteString, ErrorCode)> {
     let delete = |id: ByteString| {
-        let removed = match (groups.delete_foreign(&id, turn.now), groups.classic(&id)) {
-            (Some(removed), _) => removed,
-            (None, None) => Err(ErrorCode::GroupIdNotFound),
-            (None, Some(group)) if !group.is(State::Empty) => Err(ErrorCode::NonEmptyGroup),
-            (None, Some(_)) => Ok(vec![GroupRecord::group_tombstone(&id)]),
+        let classic = groups.classic(&id);
+        let removed = match classic {
+            None if !groups.contains(&id) => Err(ErrorCode::GroupIdNotFound),
+            Some(group) if !group.is(State::Empty) => Err(ErrorCode::NonEmptyGroup),
+            _ => groups.remove_other(&id, turn.now),
         };
         let error = match removed {
             Ok(group) => {
                 turn.out.records.extend(offsets.all_tombstones(&id).into_iter().chain(group));
+                turn.out.records.extend(classic.map(|_| GroupRecord::group_tombstone(&id)));
                 ErrorCode::None
             }
             Err(error) => error,

@@ -6,21 +6,36 @@ use milena_protocol::Timestamp;
 use super::Turn;
 use super::classic::{ClassicGroup, State};
 use super::deadlines::{Deadlines, Timer};
+use super::modern::ModernType;
 use super::offsets::Offsets;
 use super::record::GroupRecord;
 use super::settings::{EXPIRED_PER_TURN_MAX, EXPIRY_PAUSE_MS};
 use super::table::Groups;
 
-/// Starts the timers of groups that came from the log. A group over a limit that shrank must rebalance.
+/// Starts the timers of groups that came from the log.
 pub(super) fn watch_loaded(groups: &mut Groups, turn: &mut Turn<'_>) {
     turn.deadlines.set(Timer::Retention, turn.now.plus_ms(turn.settings.offsets_retention_check_interval_ms));
-    for group in groups.classics_mut() {
-        for id in group.members.keys() {
-            group.renew_session(turn, id);
-        }
-        if group.members.len() > turn.settings.group_max_size {
-            group.prepare_rebalance(turn);
-        }
+    groups.classics_mut().for_each(|group| watch(group, turn));
+    groups.moderns().for_each(|group| group.watch(turn));
+}
+
+/// Starts the timers of a group that has changed its type.
+pub(super) fn watch_converted(groups: &mut Groups, turn: &mut Turn<'_>, id: &str) {
+    if let Some(group) = groups.modern(id) {
+        group.watch(turn);
+    } else if let Some(group) = groups.classic_mut(id).filter(|group| group.is(State::Stable)) {
+        watch(group, turn);
+    }
+}
+
+/// A group must rebalance if it is over a limit that shrank, or was a consumer group and has no leader.
+fn watch(group: &mut ClassicGroup, turn: &mut Turn<'_>) {
+    for id in group.members.keys() {
+        group.renew_session(turn, id);
+    }
+    if group.members.len() > turn.settings.group_max_size || group.is(State::Stable) && group.leader.is_none()
+    {
+        group.prepare_rebalance(turn);
     }
 }
 
@@ -71,30 +86,50 @@ pub(super) fn sync(groups: &mut Groups, turn: &mut Turn<'_>, group: &ByteString)
 
 /// Removes offsets that nobody has used for the retention time, and groups that have nothing left.
 pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, turn: &mut Turn<'_>) {
-    let mut next = turn.settings.offsets_retention_check_interval_ms;
+    groups.sweep_notes();
     let awaited = offsets.pending_groups();
     for group in groups.classics() {
-        if turn.out.records.len() >= EXPIRED_PER_TURN_MAX {
-            next = EXPIRY_PAUSE_MS;
-            break;
-        }
-        if expire_offsets(group, offsets, turn) && group.is(State::Empty) && !awaited.contains(&group.id) {
+        let unused_since =
+            |topic: &ByteString, at| retention_start(group, at).filter(|_| !group.is_subscribed(topic));
+        if expire_offsets(&group.id, offsets, turn, unused_since)
+            && group.is(State::Empty)
+            && !awaited.contains(&group.id)
+        {
             turn.out.records.push(GroupRecord::group_tombstone(&group.id));
         }
     }
-    turn.deadlines.set(Timer::Retention, turn.now.plus_ms(next));
+    for group in groups.moderns().filter(|group| group.kind == ModernType::Consumer) {
+        let topics = group.topics();
+        let unused_since = |topic: &ByteString, at| (!topics.contains(topic)).then_some(at);
+        if expire_offsets(&group.id, offsets, turn, unused_since)
+            && group.is_empty()
+            && !awaited.contains(&group.id)
+        {
+            turn.out.records.extend(group.tombstones());
+        }
+    }
+    let is_done = turn.out.records.len() < EXPIRED_PER_TURN_MAX;
+    let pause_ms = if is_done { turn.settings.offsets_retention_check_interval_ms } else { EXPIRY_PAUSE_MS };
+    turn.deadlines.set(Timer::Retention, turn.now.plus_ms(pause_ms));
 }
 
-/// True when no offset of the group remains.
-fn expire_offsets(group: &ClassicGroup, offsets: &Offsets, turn: &mut Turn<'_>) -> bool {
+/// True when no offset of the group remains. `unused_since` gets the topic of an offset and the time of its commit.
+fn expire_offsets(
+    group: &ByteString,
+    offsets: &Offsets,
+    turn: &mut Turn<'_>,
+    unused_since: impl Fn(&ByteString, Timestamp) -> Option<Timestamp>,
+) -> bool {
+    if turn.out.records.len() >= EXPIRED_PER_TURN_MAX {
+        return false;
+    }
     let mut remains = false;
-    for (topic, partition, offset) in offsets.of_group(&group.id) {
-        let expires = retention_start(group, offset.committed_at).is_some_and(|start| {
-            let at = offset.expires_at.unwrap_or(start.plus_ms(turn.settings.offsets_retention_ms));
-            turn.now >= at && !group.is_subscribed(topic)
+    for (topic, partition, offset) in offsets.of_group(group) {
+        let expires = unused_since(topic, offset.committed_at).is_some_and(|start| {
+            turn.now >= offset.expires_at.unwrap_or(start.plus_ms(turn.settings.offsets_retention_ms))
         });
         if expires {
-            turn.out.records.push(GroupRecord::offset_tombstone(&group.id, topic, partition));
+            turn.out.records.push(GroupRecord::offset_tombstone(group, topic, partition));
         }
         remains |= !expires;
     }

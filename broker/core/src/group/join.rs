@@ -13,6 +13,7 @@ use milena_protocol::ErrorCode;
 use super::classic::{ClassicGroup, State};
 use super::deadlines::Timer;
 use super::member::Member;
+use super::modern::classic_members;
 use super::rebalance::refuse_join;
 use super::request::{JoinGroup, Joined, Protocol, Reply};
 use super::settings::{
@@ -35,6 +36,10 @@ pub(super) fn join(groups: &mut Groups, turn: &mut Turn<'_>, ticket: Ticket, req
     }
     if !are_bounded(&request.protocol_type, &request.protocols) {
         return refuse_join(turn, ticket, ErrorCode::InconsistentGroupProtocol, request.member);
+    }
+    if groups.consumer(&request.group).is_some_and(|group| !group.is_empty()) {
+        let joined = classic_members::join(groups, turn, request);
+        return turn.reply(ticket, Reply::Join(joined));
     }
     let room = match groups.make_room(&request.group, turn.now) {
         Ok(room) => room,

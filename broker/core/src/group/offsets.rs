@@ -9,6 +9,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerId
 use super::Turn;
 use super::classic::{ClassicGroup, State};
 use super::member::owned;
+use super::modern::{ModernGroup, ModernType};
 use super::record::GroupRecord;
 use super::request::{
     CommitOffsets, DeleteOffsets, DeletedOffsets, FetchOffsets, PartitionCommit, PartitionOffset,
@@ -189,21 +190,24 @@ impl Offsets {
     ) -> Result<Vec<DeletedOffsets>, ErrorCode> {
         groups.check_offset_delete(&request.group, turn.now)?;
         let group = groups.classic(&request.group);
-        if !groups.contains(&request.group) {
+        let modern = groups.modern(&request.group);
+        if !groups.contains(&request.group) || modern.is_some_and(|group| group.kind == ModernType::Share) {
             return Err(ErrorCode::GroupIdNotFound);
         }
         // What others than consumers subscribe to is not known here.
         if group.is_some_and(|group| !group.is(State::Empty) && !group.is_consumer()) {
             return Err(ErrorCode::NonEmptyGroup);
         }
+        let subscribed = modern.map(ModernGroup::topics).unwrap_or_default();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic, indexes) in request.topics {
-            let error = if group.is_some_and(|group| group.is_subscribed(&topic)) {
-                ErrorCode::GroupSubscribedToTopic
-            } else {
-                turn.out.records.extend(self.tombstones(&request.group, &topic, &indexes));
-                ErrorCode::None
-            };
+            let error =
+                if subscribed.contains(&topic) || group.is_some_and(|group| group.is_subscribed(&topic)) {
+                    ErrorCode::GroupSubscribedToTopic
+                } else {
+                    turn.out.records.extend(self.tombstones(&request.group, &topic, &indexes));
+                    ErrorCode::None
+                };
             results.push((topic, indexes, error));
         }
         Ok(results)
@@ -226,7 +230,14 @@ impl Offsets {
     }
 
     /// What a client sees. An offset of an earlier topic of the same name is none.
-    pub(super) fn fetch(&self, request: FetchOffsets) -> Vec<TopicOffsets> {
+    pub(super) fn fetch(
+        &self,
+        groups: &Groups,
+        request: FetchOffsets,
+    ) -> Result<Vec<TopicOffsets>, ErrorCode> {
+        if let Some((group, caller)) = groups.consumer(&request.group).zip(request.caller.as_ref()) {
+            group.check_fetch(caller)?;
+        }
         let is_asked = |key: &&Key| request.requires_stable && key.0 == request.group;
         let unstable =
             self.pending_keys().filter(is_asked).map(|(_, topic, partition)| (topic.clone(), *partition));
@@ -239,7 +250,7 @@ impl Offsets {
                 }
             }
         }
-        found
+        Ok(found)
     }
 
     fn find(&self, request: FetchOffsets) -> Vec<TopicOffsets> {
@@ -301,7 +312,10 @@ pub(super) fn commit(
     if !is_anybody {
         groups.check_commit(&request.caller.group, request.caller.generation, turn.now)?;
     }
+    let modern = groups.modern(&request.caller.group);
+    modern.map_or(Ok(()), |group| group.check_commit(&request, is_anybody))?;
     match groups.classic(&request.caller.group) {
+        None if modern.is_some() => {}
         Some(_) if is_anybody => {}
         Some(group) if request.transaction.is_some() => {
             let is_outside = request.caller.generation < 0 && group.is(State::Empty);
@@ -316,7 +330,7 @@ pub(super) fn commit(
             }
         }
         None if request.caller.generation >= 0 => {
-            let unknown = request.names_unknown_groups && request.transaction.is_none();
+            let unknown = request.knows_member_epochs && request.transaction.is_none();
             return Err(if unknown { ErrorCode::GroupIdNotFound } else { ErrorCode::IllegalGeneration });
         }
         None if groups.len() >= GROUPS_MAX => return Err(ErrorCode::GroupMaxSizeReached),

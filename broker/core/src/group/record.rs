@@ -1,8 +1,9 @@
 //! The records of `__consumer_offsets` that this coordinator reads and writes.
 //!
 //! A key starts with two bytes that tell its kind, a value with two bytes of version; no value is a tombstone. Kinds 0
-//! and 1 are offsets (0 has not been written since Kafka 0.9), kind 2 is a classic group. Kinds from 3 on belong to group
-//! types that are not built: their keys are kept, what they say is left alone. Source: Kafka's `common/message` schemas of the group coordinator.
+//! and 1 are offsets (0 has not been written since Kafka 0.9), kind 2 is a classic group. Kinds 3 to 16 are in `modern/record.rs`.
+//! Kinds 17 to 23 belong to streams groups: their keys are kept, their values are left alone. Source: Kafka's `common/message`
+//! schemas of the group coordinator.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -12,7 +13,7 @@ use milena_protocol::messages::group_records::{
 };
 use milena_protocol::{DecodeError, Decoder, Message, ProducerEpoch, ProducerId, Record};
 
-use super::foreign::ForeignType;
+use super::modern::ModernRecord;
 use super::request::EndTransaction;
 
 /// The version with a topic id, written since Kafka 4.1.
@@ -53,10 +54,10 @@ pub enum GroupRecord {
     },
     /// The marker of a transaction.
     Ended(EndTransaction),
-    /// Something about a group of a type that is not built.
+    /// Something about a consumer group or a share group.
+    Modern(ModernRecord),
+    /// Something about a streams group.
     Foreign {
-        /// The type of the group.
-        kind: ForeignType,
         /// The group.
         group: ByteString,
         /// As it stands in the log.
@@ -90,6 +91,7 @@ impl GroupRecord {
                 let marker = EndTxnMarker { coordinator_epoch: ended.coordinator_epoch };
                 (Bytes::copy_from_slice(&ended.kind().key()), Some(marker.to_versioned_bytes(0)))
             }
+            Self::Modern(record) => (record.key(), record.value()),
             Self::Foreign { key, value, .. } => (key.clone(), value.clone()),
         }
     }
@@ -125,14 +127,12 @@ impl GroupRecord {
                 let key = GroupMetadataKey::decode(&mut decoder, 0)?;
                 Some(Self::Group { key, value: decode_value(value)? })
             }
-            kind => match ForeignType::of_record(kind) {
-                Some(kind) => {
-                    // The group's keys outlive the bytes that the log was read with.
-                    let group = decoder.string()?.as_deref().map(ByteString::from).unwrap_or_default();
-                    Some(Self::Foreign { kind, group, key: Bytes::copy_from_slice(&key), value })
-                }
-                None => None,
-            },
+            17..=23 => {
+                // The group's keys outlive the bytes that the log was read with.
+                let group = decoder.string()?.as_deref().map(ByteString::from).unwrap_or_default();
+                Some(Self::Foreign { group, key: Bytes::copy_from_slice(&key), value })
+            }
+            kind => ModernRecord::decode(kind, &mut decoder, value.as_deref())?.map(Self::Modern),
         })
     }
 }

@@ -2,12 +2,16 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use milena_protocol::messages::consumer_group_describe::DescribedGroup;
 use milena_protocol::records::ControlRecordType;
 use milena_protocol::{
     ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, Uuid,
 };
 
 use super::Coordinator;
+use super::modern::Partitions;
+use super::modern::request::*;
+use crate::controller::Refusal;
 use crate::machine::questions;
 
 /// Everything a coordinator can be asked.
@@ -21,6 +25,16 @@ pub enum Request {
     Heartbeat(Caller),
     /// Stop being a member.
     Leave(LeaveGroup),
+    /// Join, stay in or leave a consumer group or a share group.
+    Member(Box<MemberHeartbeat>),
+    /// Store the topics of a regular expression.
+    Resolved(ResolvedPattern),
+    /// Look at a consumer group or a share group.
+    DescribeModern(DescribeModern),
+    /// Set the starts of a share group.
+    AlterStarts(AlterStarts),
+    /// Name or change the partitions that a share group has a state for.
+    Shared(SharedPartitions),
     /// Store offsets.
     Commit(CommitOffsets),
     /// Read offsets.
@@ -52,10 +66,20 @@ pub enum Reply {
     Heartbeat(Result<(), ErrorCode>),
     /// What became of each member that was to leave.
     Leave(Vec<Left>),
+    /// Epoch and assignment.
+    Member(Result<Membership, Refusal>),
+    /// The topics are stored.
+    Resolved,
+    /// The group. A share group leaves some fields empty.
+    DescribeModern(Result<DescribedGroup, Refusal>),
+    /// The work for share coordinators.
+    AlterStarts(Result<Initialization, Refusal>),
+    /// The partitions concerned.
+    Shared(Result<Partitions, Refusal>),
     /// What became of each partition, or of all.
     Commit(Result<Vec<TopicErrors>, ErrorCode>),
     /// Offsets by topic.
-    Fetch(Vec<TopicOffsets>),
+    Fetch(Result<Vec<TopicOffsets>, ErrorCode>),
     /// One for each group asked for.
     Describe(Vec<(ByteString, Described)>),
     /// The groups that pass the filter.
@@ -80,7 +104,13 @@ questions! {
     LeaveGroup(it) => Request::Leave(it), Reply::Leave(answer) => answer, Vec<Left>;
     CommitOffsets(it) => Request::Commit(it), Reply::Commit(answer) => answer,
         Result<Vec<TopicErrors>, ErrorCode>;
-    FetchOffsets(it) => Request::Fetch(it), Reply::Fetch(answer) => answer, Vec<TopicOffsets>;
+    FetchOffsets(it) => Request::Fetch(it), Reply::Fetch(answer) => answer, Result<Vec<TopicOffsets>, ErrorCode>;
+    MemberHeartbeat(it) => Request::Member(Box::new(it)), Reply::Member(answer) => answer, Result<Membership, Refusal>;
+    ResolvedPattern(it) => Request::Resolved(it), Reply::Resolved => (), ();
+    DescribeModern(it) => Request::DescribeModern(it), Reply::DescribeModern(answer) => answer,
+        Result<DescribedGroup, Refusal>;
+    AlterStarts(it) => Request::AlterStarts(it), Reply::AlterStarts(answer) => answer, Result<Initialization, Refusal>;
+    SharedPartitions(it) => Request::Shared(it), Reply::Shared(answer) => answer, Result<Partitions, Refusal>;
     DescribeGroups(it) => Request::Describe(it.0), Reply::Describe(answer) => answer,
         Vec<(ByteString, Described)>;
     ListFilter(it) => Request::List(it), Reply::List(answer) => answer, Vec<Listed>;
@@ -248,8 +278,8 @@ pub struct CommitOffsets {
     pub caller: Caller,
     /// Explicit retention of versions 2 to 4, -1 for the broker's.
     pub retention_time_ms: i64,
-    /// An unknown group is GROUP_ID_NOT_FOUND (version 9 on), not ILLEGAL_GENERATION.
-    pub names_unknown_groups: bool,
+    /// From version 9 on: members of consumer groups may commit, and an unknown group is GROUP_ID_NOT_FOUND.
+    pub knows_member_epochs: bool,
     /// By topic.
     pub topics: Vec<TopicCommit>,
     /// The transaction that they are a part of.
@@ -341,6 +371,8 @@ pub type DeletedOffsets = (ByteString, Vec<PartitionIndex>, ErrorCode);
 pub struct FetchOffsets {
     /// The group.
     pub group: ByteString,
+    /// A member of a consumer group names itself and its epoch.
+    pub caller: Option<Caller>,
     /// `None` for every topic with an offset.
     pub topics: Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>,
     /// Nothing that an open transaction may still change (KIP-447).
@@ -378,7 +410,7 @@ pub struct PartitionOffset {
 pub enum Described {
     /// A classic group.
     Group(Description),
-    /// A group of a type that is not built.
+    /// A group that is not classic.
     OfAnotherType,
     /// Nothing.
     Unknown,

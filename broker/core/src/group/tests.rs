@@ -15,6 +15,7 @@ mod assignment;
 mod expiry;
 mod foreign;
 mod joining;
+mod modern;
 mod offsets;
 mod property;
 mod statics;
@@ -30,6 +31,7 @@ struct World {
     log: Vec<(Bytes, Option<Bytes>)>,
     /// Records of transactions by their place in the log: their batches say whose they are.
     transactions: BTreeMap<usize, GroupRecord>,
+    image: Arc<MetadataImage>,
     now: Timestamp,
     tickets: u64,
     refuses_appends: bool,
@@ -47,6 +49,7 @@ impl World {
             log: Vec::new(),
             transactions: BTreeMap::new(),
             now: Timestamp(1_000_000),
+            image: Arc::default(),
             tickets: 0,
             refuses_appends: false,
             inbox: Vec::new(),
@@ -113,6 +116,7 @@ impl World {
                 None => read(),
             });
         }
+        coordinator.set_image(self.image.clone());
         self.coordinator = coordinator;
         let outcome = self.coordinator.loaded(self.now);
         self.take_in(outcome);
@@ -264,7 +268,7 @@ fn commit_with(caller: Caller, offset: i64, metadata: Option<ByteString>) -> Req
     Request::Commit(CommitOffsets {
         caller,
         retention_time_ms: -1,
-        names_unknown_groups: true,
+        knows_member_epochs: true,
         topics: vec![topic],
         transaction: None,
     })
@@ -276,11 +280,12 @@ fn topic_id() -> TopicId {
 
 fn fetch(world: &mut World) -> Vec<TopicOffsets> {
     match world.ask(Request::Fetch(FetchOffsets {
+        caller: None,
         group: GROUP.into(),
         topics: None,
         requires_stable: false,
     })) {
-        Reply::Fetch(topics) => topics,
+        Reply::Fetch(Ok(topics)) => topics,
         other => panic!("no offsets: {other:?}"),
     }
 }

@@ -30,6 +30,12 @@ pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.ver
 /// The name of the feature that numbers the protocol of transactions (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// The name of the feature that turns consumer groups on (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
+/// The name of the feature that turns share groups on (KIP-932).
+pub const SHARE_VERSION: &str = "share.version";
+
 /// Every feature that is built.
 pub const SUPPORTED: &[Feature] = &[
     Feature {
@@ -40,6 +46,8 @@ pub const SUPPORTED: &[Feature] = &[
     Feature { name: KRAFT_VERSION, levels: 0..=1, initial: 0 },
     Feature { name: ELIGIBLE_LEADER_REPLICAS_VERSION, levels: 0..=1, initial: 1 },
     Feature { name: TRANSACTION_VERSION, levels: 0..=2, initial: 2 },
+    Feature { name: GROUP_VERSION, levels: 0..=1, initial: 1 },
+    Feature { name: SHARE_VERSION, levels: 0..=1, initial: 1 },
 ];
 
 /// Every feature of Kafka 4.3 and its highest level. Those that are not built may be lowered to level 0.
@@ -47,9 +55,9 @@ pub const KNOWN: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (KRAFT_VERSION, 1),
     (TRANSACTION_VERSION, 2),
-    ("group.version", 1),
+    (GROUP_VERSION, 1),
     (ELIGIBLE_LEADER_REPLICAS_VERSION, 1),
-    ("share.version", 1),
+    (SHARE_VERSION, 1),
     ("streams.version", 1),
 ];
 

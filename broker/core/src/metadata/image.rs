@@ -181,6 +181,16 @@ impl ConfigResource {
 }
 
 impl MetadataImage {
+    /// True only if both images have the same partitions on the same brokers. Takes constant time.
+    pub fn shares_partitions_with(&self, other: &Self) -> bool {
+        self.topics.ptr_eq(&other.topics) && self.brokers.ptr_eq(&other.brokers)
+    }
+
+    /// True only if both images have the same topics. Takes constant time.
+    pub fn shares_topic_names_with(&self, other: &Self) -> bool {
+        self.topic_names.ptr_eq(&other.topic_names)
+    }
+
     /// The offset after the last record in this image.
     pub fn next_offset(&self) -> Offset {
         self.next_offset

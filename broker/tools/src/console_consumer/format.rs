@@ -89,7 +89,10 @@ impl Format {
                 }
                 "print.partition" => write!(out, "Partition:{}", from.partition)?,
                 "print.offset" => write!(out, "Offset:{}", record.offset)?,
-                "print.delivery" => write!(out, "Delivery:NOT_PRESENT")?,
+                "print.delivery" => match from.delivery_count {
+                    Some(count) => write!(out, "Delivery:{count}")?,
+                    None => write!(out, "Delivery:NOT_PRESENT")?,
+                },
                 "print.epoch" => write!(out, "Epoch:{}", from.leader_epoch.0)?,
                 "print.headers" => self.write_headers(from, out)?,
                 "print.key" => out.write_all(&self.text(self.key, record.key.as_deref())?)?,
@@ -140,6 +143,7 @@ mod tests {
             value: value.map(|value| value.as_bytes().into()),
         };
         let record = ConsumerRecord {
+            delivery_count: None,
             topic: "t".into(),
             partition: PartitionIndex(1),
             leader_epoch: LeaderEpoch(3),

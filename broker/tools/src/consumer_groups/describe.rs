@@ -17,7 +17,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             cluster.ask(async || cluster.admin.describe_group(&group).await).await.map_err(described)?;
         let is_shown = check_state(&group, &description, out)?;
         if options.has("members") {
-            print_members(&group, &description.members, options.has("verbose"), out)?;
+            print_members(&group, &description, options.has("verbose"), out)?;
         } else if options.has("state") {
             if is_shown {
                 print_state(&group, &description, options.has("verbose"), out)?;
@@ -80,21 +80,24 @@ async fn offsets(
         partitions.iter().map(|(partition, _)| ((*partition).clone(), OffsetSpec::Latest)).collect();
     let ends =
         cluster.ask(async || cluster.admin.list_offsets(&latest, false).await).await.map_err(described)?;
-    let text = |number: Option<i64>| number.map_or(MISSING.to_owned(), |number| number.to_string());
     let row = |(partition, member): (&TopicPartition, [String; 3])| {
         let at = committed.get(partition);
         let end = ends.get(partition).and_then(|found| Some(found.as_ref().ok()?.offset.0));
         let offset = at.map(|at| at.offset.0);
         Row {
             partition: partition.clone(),
-            leader_epoch: text(at.and_then(|at| Some(i64::from(at.leader_epoch?.0)))),
-            committed: text(offset),
-            end: text(end),
-            lag: text(end.zip(offset).map(|(end, offset)| end - offset)),
+            leader_epoch: shown(at.and_then(|at| Some(i64::from(at.leader_epoch?.0)))),
+            committed: shown(offset),
+            end: shown(end),
+            lag: shown(end.zip(offset).map(|(end, offset)| end - offset)),
             member,
         }
     };
     Ok(partitions.into_iter().map(row).collect())
+}
+
+pub(super) fn shown(number: Option<impl ToString>) -> String {
+    number.map_or(MISSING.to_owned(), |number| number.to_string())
 }
 
 fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
@@ -129,9 +132,9 @@ fn print_offsets(group: &str, rows: &[Row], is_verbose: bool, out: &mut Out) -> 
 }
 
 /// `topic:0,1;other:2`.
-fn assignment(member: &MemberDescription) -> String {
+pub(super) fn assignment(partitions: &[TopicPartition]) -> String {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (topic, index) in &member.partitions {
+    for (topic, index) in partitions {
         topics.entry(topic).or_default().push(index.to_string());
     }
     let topics: Vec<_> =
@@ -141,7 +144,7 @@ fn assignment(member: &MemberDescription) -> String {
 
 fn print_members(
     group: &str,
-    members: &[MemberDescription],
+    GroupDescription { members, epochs, .. }: &GroupDescription,
     is_verbose: bool,
     out: &mut Out,
 ) -> Result<(), Failure> {
@@ -154,9 +157,12 @@ fn print_members(
     let host_width = widest(members.iter().map(|member| &*member.host));
     let client_width = widest(members.iter().map(|member| &*member.client_id));
     let assigned_width =
-        members.iter().map(|member| assignment(member).chars().count()).max().unwrap_or(0).max(20);
+        members.iter().map(|member| assignment(&member.partitions).len()).fold(20, usize::max);
+    let target = |member: &MemberDescription| assignment(member.target.as_deref().unwrap_or_default());
+    let target_width = members.iter().map(|member| target(member).len()).fold(20, usize::max);
+    let is_mixed = members.windows(2).any(|pair| pair[0].is_classic != pair[1].is_classic);
     writeln!(out)?;
-    let mut line = |cells: [&str; 6], more: [&str; 4]| {
+    let mut line = |cells: [&str; 6], more: [&str; 5]| {
         let [group, id, instance, host, client, count] = cells;
         write!(out, "{group:<group_width$} {id:<id_width$} ")?;
         if has_instances {
@@ -164,19 +170,31 @@ fn print_members(
         }
         write!(out, "{host:<host_width$} {client:<client_width$} {count:<15} ")?;
         if is_verbose {
-            let [epoch, current, target_epoch, target] = more;
-            write!(out, "{epoch:<15} {current:<assigned_width$} {target_epoch:<15} {target:<20}")?;
+            let [epoch, current, target_epoch, target, upgraded] = more;
+            write!(out, "{epoch:<15} {current:<assigned_width$} {target_epoch:<15} {target:<target_width$}")?;
+            if is_mixed {
+                write!(out, " {upgraded}")?;
+            }
         }
         writeln!(out)
     };
     let titles = ["GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"];
-    let more = ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT"];
+    let more = ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"];
     line(titles, more)?;
     for member in members {
         let (instance, count) = (instance(member), member.partitions.len().to_string());
         let cells = [group, &*member.id, &*instance, &*member.host, &*member.client_id, &*count];
-        // Classic groups have no epochs and no target.
-        line(cells, [MISSING, &assignment(member), MISSING, MISSING])?;
+        let (target_epoch, upgraded) = (shown(epochs.map(|it| it.target)), (!member.is_classic).to_string());
+        line(
+            cells,
+            [
+                &shown(member.epoch),
+                &assignment(&member.partitions),
+                &target_epoch,
+                &target(member),
+                &upgraded,
+            ],
+        )?;
     }
     Ok(())
 }
@@ -202,6 +220,7 @@ fn print_state(
     let epochs = ["GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH"];
     line("GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", epochs, "#MEMBERS")?;
     let count = description.members.len().to_string();
-    line(group, &coordinator, assignor, &description.state, [MISSING, MISSING], &count)?;
+    let (epoch, target) = description.epochs.map(|it| (it.group, it.target)).unzip();
+    line(group, &coordinator, assignor, &description.state, [&shown(epoch), &shown(target)], &count)?;
     Ok(writeln!(out)?)
 }

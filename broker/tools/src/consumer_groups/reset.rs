@@ -126,7 +126,7 @@ async fn offsets(
 }
 
 /// The offset of `spec` in each partition.
-async fn at(
+pub(super) async fn at(
     cluster: &Cluster,
     partitions: &BTreeSet<TopicPartition>,
     spec: OffsetSpec,
@@ -142,7 +142,7 @@ async fn at(
 }
 
 /// Where there is no later record, behind the last one.
-async fn at_time(
+pub(super) async fn at_time(
     cluster: &Cluster,
     partitions: &BTreeSet<TopicPartition>,
     time: Timestamp,
@@ -184,7 +184,7 @@ async fn within_logs(cluster: &Cluster, wanted: Offsets) -> Result<Offsets, Fail
 }
 
 /// The time of `--to-datetime`, in UTC unless it says another zone, or of `--by-duration`.
-fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
+pub(super) fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
     let text = options.required(target)?;
     let time = if target == "by-duration" {
         let ago: Result<SignedDuration, _> = text.parse();
@@ -239,7 +239,7 @@ fn export(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure
     Ok(writeln!(out)?)
 }
 
-fn print(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
+pub(super) fn print(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
     let group_width = resets.keys().map(|group| group.chars().count()).max().unwrap_or(0).max(15);
     let topics = resets.values().flat_map(BTreeMap::keys);
     let topic_width = topics.map(|(topic, _)| topic.chars().count()).max().unwrap_or(0).max(15);

@@ -66,7 +66,7 @@ pub(super) async fn run(
                 return Ok(());
             }
             let results =
-                cluster.ask(async || cluster.admin.alter_group_offsets(&group, &wanted).await).await?;
+                cluster.ask(async || cluster.admin.alter_any_group_offsets(&group, &wanted).await).await?;
             results.into_values().try_for_each(|result| result.map_err(Failure::from))
         }
         Command::Delete { group, consent } => {
@@ -89,16 +89,18 @@ async fn offsets(
 }
 
 async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out) -> Result<(), Failure> {
-    let description = cluster.ask(async || cluster.admin.describe_group(group).await).await?;
+    let description = cluster.ask(async || cluster.admin.describe_any_group(group).await).await?;
     if description.state == "Dead" {
         return Err(Failure::Failed(format!("there is no group {group}")));
     }
-    let committed = cluster.ask(async || cluster.admin.group_offsets(group).await).await?;
-    let read: BTreeMap<&TopicPartition, &str> = description
-        .members
-        .iter()
-        .flat_map(|member| member.partitions.iter().map(|partition| (partition, &*member.client_id)))
-        .collect();
+    let committed = cluster.ask(async || cluster.admin.any_group_offsets(group).await).await?;
+    let mut read: BTreeMap<&TopicPartition, Vec<&str>> = BTreeMap::new();
+    for member in &description.members {
+        member
+            .partitions
+            .iter()
+            .for_each(|partition| read.entry(partition).or_default().push(&member.client_id));
+    }
     let partitions: BTreeSet<TopicPartition> =
         committed.keys().chain(read.keys().copied()).cloned().collect();
     let ends = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Latest).await?;
@@ -110,8 +112,8 @@ async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out)
             partition.1.0.into(),
             at.into(),
             end.into(),
-            at.zip(end).map(|(at, end)| (end - at).max(0)).into(),
-            read.get(&partition).map_or(Value::Null, |client| (*client).into()),
+            committed.get(&partition).zip(end).map(|(at, end)| at.lag(end)).into(),
+            read.get(&partition).map_or(Value::Null, |client| client.join(",").into()),
         ]);
     }
     table.print(format, out)
@@ -132,7 +134,9 @@ async fn reset(
             let described = described.ok_or_else(|| Failure::Failed(format!("there is no topic {topic}")))?;
             described.partitions.iter().map(|partition| (topic.clone(), partition.index)).collect()
         }
-        None => cluster.ask(async || cluster.admin.group_offsets(group).await).await?.into_keys().collect(),
+        None => {
+            cluster.ask(async || cluster.admin.any_group_offsets(group).await).await?.into_keys().collect()
+        }
     };
     let starts = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Earliest).await?;
     let ends = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Latest).await?;

@@ -24,7 +24,7 @@ fn feature_levels_change_as_far_as_everybody_supports_them() {
             |refusal: crate::controller::Refusal| (refusal.code, refusal.message.unwrap_or_default());
         result.map(|()| records.len()).map_err(refused)
     };
-    let (metadata, kraft, group) = ("metadata.version", "kraft.version", "group.version");
+    let (metadata, kraft, group) = ("metadata.version", "kraft.version", "streams.version");
     assert_eq!(update(&[(metadata, 30, 1)], false), Ok(1));
     assert_eq!(update(&[(metadata, 30, 1)], true), Ok(0));
     assert_eq!(update(&[(kraft, 1, 1), (group, 0, 2)], false), Ok(1));

@@ -291,7 +291,7 @@ fn group_keeps_no_part_of_a_request() {
     world.ask(Request::Commit(CommitOffsets {
         caller: Caller { group: text(0..5), generation: -1, ..Caller::default() },
         retention_time_ms: -1,
-        names_unknown_groups: true,
+        knows_member_epochs: true,
         topics: vec![TopicCommit {
             name: text(6..12),
             id: topic_id(),

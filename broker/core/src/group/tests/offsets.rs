@@ -58,7 +58,7 @@ fn generation_and_member_are_checked() {
     let nobody = ByteString::new();
     assert_eq!(result(&mut world, commit(caller(&"x".into(), 3), 1)), Err(ErrorCode::GroupIdNotFound));
     let Request::Commit(older) = commit(caller(&"x".into(), 3), 1) else { unreachable!() };
-    let older = Request::Commit(CommitOffsets { names_unknown_groups: false, ..older });
+    let older = Request::Commit(CommitOffsets { knows_member_epochs: false, ..older });
     assert_eq!(result(&mut world, older), Err(ErrorCode::IllegalGeneration));
 
     let a = world.stable(&["a"]).remove(0);
@@ -102,9 +102,12 @@ fn offset_of_an_earlier_topic_of_the_name_is_none() {
     world.ask(commit(caller(&ByteString::new(), -1), 5));
     let mut at = |id: TopicId| {
         let topics = Some(vec![("truck_gps".into(), id, vec![PartitionIndex(0)])]);
-        let Reply::Fetch(topics) =
-            world.ask(Request::Fetch(FetchOffsets { group: GROUP.into(), topics, requires_stable: false }))
-        else {
+        let Reply::Fetch(Ok(topics)) = world.ask(Request::Fetch(FetchOffsets {
+            caller: None,
+            group: GROUP.into(),
+            topics,
+            requires_stable: false,
+        })) else {
             panic!("offsets");
         };
         topics[0].partitions[0].offset
@@ -126,8 +129,12 @@ fn what_was_never_committed_is_none_and_no_error() {
         is_unstable: false,
     };
     let none = TopicOffsets { name: "t".into(), id: TopicId::ZERO, partitions: vec![partition] };
-    let reply =
-        world.ask(Request::Fetch(FetchOffsets { group: "unknown".into(), topics, requires_stable: false }));
+    let reply = world.ask(Request::Fetch(FetchOffsets {
+        caller: None,
+        group: "unknown".into(),
+        topics,
+        requires_stable: false,
+    }));
     assert_eq!(reply, Reply::Fetch(vec![none]));
 }
 
@@ -299,12 +306,12 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
         assert_eq!((committed(&mut world), world.state()), (None, "Empty"));
         world.fail_over();
         let topics = Some(vec![("truck_gps".into(), topic_id(), vec![PartitionIndex(0)])]);
-        let stable = FetchOffsets { group: GROUP.into(), topics, requires_stable: true };
-        let Reply::Fetch(found) = world.ask(Request::Fetch(stable.clone())) else { panic!("offsets") };
+        let stable = FetchOffsets { caller: None, group: GROUP.into(), topics, requires_stable: true };
+        let Reply::Fetch(Ok(found)) = world.ask(Request::Fetch(stable.clone())) else { panic!("offsets") };
         assert!(found[0].partitions[0].is_unstable);
         world.ask(end(1, is_commit));
         assert_eq!(committed(&mut world), expected);
-        let Reply::Fetch(found) = world.ask(Request::Fetch(stable)) else { panic!("offsets") };
+        let Reply::Fetch(Ok(found)) = world.ask(Request::Fetch(stable)) else { panic!("offsets") };
         assert!(!found[0].partitions[0].is_unstable);
         world.fail_over();
         assert_eq!(committed(&mut world), expected);

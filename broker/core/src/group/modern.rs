@@ -1,0 +1,310 @@
+//! Groups whose partitions the coordinator assigns: consumer groups (KIP-848) and share groups (KIP-932).
+//!
+//! | state | while |
+//! |---|---|
+//! | Empty | the group has no members |
+//! | Assigning | the group epoch is ahead of the target's: members, subscriptions or topics have changed |
+//! | Reconciling | a member has not reached its target |
+//! | Stable | every member has; a share group with members is always stable |
+//!
+//! A step works on a [`Draft`], a cheap copy of the group that takes each record at once. The group itself changes only by replay.
+//! Compaction may remove any part of a history, so replay accepts every record in every state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use imbl::OrdMap;
+use milena_protocol::messages::group_records::consumer_group_member_metadata::ClassicMemberMetadata;
+use milena_protocol::messages::group_records::{
+    ConsumerGroupMemberMetadataValue as Subscription, ConsumerGroupRegularExpressionValue as Matches,
+};
+use milena_protocol::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
+
+use super::member::owned;
+use super::record::GroupRecord;
+use crate::controller::Refusal;
+
+mod assignor;
+pub(super) mod classic_members;
+pub(super) mod commits;
+pub(super) mod describe;
+mod draft;
+pub(super) mod heartbeat;
+mod migration;
+pub(super) mod patterns;
+mod reconcile;
+mod record;
+pub(super) mod removal;
+pub(super) mod request;
+pub(super) mod shared;
+pub(super) mod topics;
+
+pub use assignor::Assignor;
+use draft::Draft;
+use reconcile::{Current, MemberState};
+use record::Change;
+pub use record::ModernRecord;
+use shared::SharedTopics;
+
+/// A partition, by the id of its topic.
+pub type TopicPartition = (TopicId, PartitionIndex);
+/// Partitions in the order of their topics.
+pub type Partitions = BTreeSet<TopicPartition>;
+
+/// The two types of these groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ModernType {
+    /// Each partition has one owner.
+    Consumer,
+    /// Members share partitions.
+    Share,
+}
+
+impl ModernType {
+    /// Kafka's name of the type, and of its protocol.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+}
+
+/// A member: what it asked for, and what it has.
+#[derive(Debug, Clone, PartialEq)]
+struct Member {
+    subscription: Arc<Subscription>,
+    current: Arc<Current>,
+}
+
+impl Default for Member {
+    fn default() -> Self {
+        let subscription = Subscription {
+            instance_id: None,
+            rack_id: None,
+            server_assignor: None,
+            subscribed_topic_regex: Some(ByteString::new()),
+            classic_member_metadata: None,
+            ..Subscription::default()
+        };
+        Self { subscription: Arc::new(subscription), current: Arc::default() }
+    }
+}
+
+impl Member {
+    /// Set if the member speaks the classic protocol.
+    fn classic(&self) -> Option<&ClassicMemberMetadata> {
+        self.subscription.classic_member_metadata.as_ref()
+    }
+
+    fn pattern(&self) -> Option<&ByteString> {
+        self.subscription.subscribed_topic_regex.as_ref().filter(|pattern| !pattern.is_empty())
+    }
+}
+
+/// What the coordinator notes about a group beside its log. The next coordinator begins without it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Notes {
+    /// The version of the topics, and the group epoch, at which nothing was left to do.
+    checked: Option<(Offset, i32)>,
+    /// Until then a caller is resolving the group's regular expressions.
+    resolving_until: Timestamp,
+    /// The state epoch of the last attempt to initialize share partitions, while it runs.
+    attempt: Option<i32>,
+    next_attempt_at: Timestamp,
+}
+
+/// A group.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct ModernGroup {
+    pub(super) id: ByteString,
+    pub(super) kind: ModernType,
+    pub(super) epoch: i32,
+    /// Of the subscribed topics when the epoch began (KIP-1101).
+    metadata_hash: i64,
+    /// The log has the record that Kafka 4.0 wrote in place of the hash.
+    has_old_metadata: bool,
+    target_epoch: i32,
+    /// When the target was computed; 0 for never.
+    assigned_at: Timestamp,
+    members: OrdMap<ByteString, Member>,
+    targets: OrdMap<ByteString, Arc<Partitions>>,
+    /// The topics of each regular expression.
+    patterns: OrdMap<ByteString, Arc<Matches>>,
+    shared: Arc<SharedTopics>,
+    /// Member id by group instance id.
+    instances: OrdMap<ByteString, ByteString>,
+    /// How many members hold a partition. In a consumer group only the replay of a compacted log counts above one.
+    holders: OrdMap<TopicPartition, u32>,
+}
+
+impl ModernGroup {
+    pub(super) fn new(id: &ByteString, kind: ModernType) -> Self {
+        Self {
+            id: owned(id),
+            kind,
+            epoch: 1,
+            metadata_hash: 0,
+            has_old_metadata: false,
+            target_epoch: 1,
+            assigned_at: Timestamp(0),
+            members: OrdMap::new(),
+            targets: OrdMap::new(),
+            patterns: OrdMap::new(),
+            shared: Arc::default(),
+            instances: OrdMap::new(),
+            holders: OrdMap::new(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Kafka's name of the state.
+    pub(super) fn state(&self) -> &'static str {
+        match () {
+            () if self.is_empty() => "Empty",
+            () if self.kind == ModernType::Share || self.is_stable() => "Stable",
+            () if self.epoch > self.target_epoch => "Assigning",
+            () => "Reconciling",
+        }
+    }
+
+    fn is_stable(&self) -> bool {
+        self.members.values().all(|member| member.current.has_reached(self.epoch))
+    }
+
+    fn member(&self, id: &ByteString) -> Result<&Member, Refusal> {
+        let message = || format!("Member {id} is not a member of group {}.", self.id);
+        self.members.get(id).ok_or_else(|| Refusal::new(ErrorCode::UnknownMemberId, message()))
+    }
+
+    /// The member that a request comes from.
+    fn caller(&self, id: &ByteString, instance: Option<&ByteString>) -> Result<&Member, Refusal> {
+        let Some(instance) = instance else { return self.member(id) };
+        match self.instances.get(instance) {
+            None => {
+                Err(Refusal::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown.")))
+            }
+            Some(owner) if owner == id => self.member(id),
+            Some(owner) => Err(Refusal::new(
+                ErrorCode::FencedInstanceId,
+                format!("Static member {id} with instance id {instance} was fenced by member {owner}."),
+            )),
+        }
+    }
+
+    fn target(&self, member: &ByteString) -> Arc<Partitions> {
+        self.targets.get(member).cloned().unwrap_or_default()
+    }
+
+    /// The topics of a member, by name and by regular expression. A topic may come twice.
+    fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a ByteString> {
+        let matched = member.pattern().and_then(|pattern| self.patterns.get(pattern));
+        let names = member.subscription.subscribed_topic_names.iter();
+        names.chain(matched.into_iter().flat_map(|matches| &matches.topics))
+    }
+
+    /// The topics of all members.
+    pub(super) fn topics(&self) -> BTreeSet<&ByteString> {
+        self.members.values().flat_map(|member| self.topics_of(member)).collect()
+    }
+
+    /// Removes every record of the group, in the order in which Kafka replays that.
+    pub(super) fn tombstones(&self) -> Vec<GroupRecord> {
+        let members = || self.members.keys().cloned();
+        let mut changes: Vec<_> = members().map(|id| Change::Current(id, None)).collect();
+        changes.extend(self.targets.keys().map(|id| Change::Target(id.clone(), None)));
+        changes.push(Change::TargetEpoch(None));
+        changes.extend(members().map(|id| Change::Subscription(id, None)));
+        changes.extend(self.patterns.keys().map(|pattern| Change::Pattern(pattern.clone(), None)));
+        changes.push(match self.kind {
+            ModernType::Consumer => Change::OldMetadata(None),
+            ModernType::Share => Change::Shared(None),
+        });
+        changes.push(Change::Epoch(None));
+        changes.into_iter().map(|change| self.record(change)).collect()
+    }
+
+    fn record(&self, change: Change) -> GroupRecord {
+        GroupRecord::Modern(ModernRecord { kind: self.kind, group: self.id.clone(), change })
+    }
+
+    /// Takes in a record. True when the record removes the group.
+    pub(super) fn replay(&mut self, record: &ModernRecord) -> bool {
+        self.apply(&record.change);
+        record.change == Change::Epoch(None)
+    }
+
+    fn apply(&mut self, change: &Change) {
+        match change {
+            Change::Epoch(epoch) => (self.epoch, self.metadata_hash) = epoch.unwrap_or_default(),
+            Change::OldMetadata(value) => self.has_old_metadata = value.is_some(),
+            Change::TargetEpoch(epoch) => (self.target_epoch, self.assigned_at) = epoch.unwrap_or_default(),
+            Change::Target(id, target) => put(&mut self.targets, id, target.clone()),
+            Change::Pattern(pattern, matches) => put(&mut self.patterns, pattern, matches.clone()),
+            Change::Shared(topics) => self.shared = topics.clone().unwrap_or_default(),
+            Change::Subscription(id, None) => self.put_member(id, None),
+            Change::Subscription(id, Some(subscription)) => {
+                let member = self.members.get(id).cloned().unwrap_or_default();
+                self.put_member(id, Some(Member { subscription: subscription.clone(), ..member }));
+            }
+            Change::Current(id, None) if !self.members.contains_key(id) => {}
+            Change::Current(id, current) => {
+                let member = self.members.get(id).cloned().unwrap_or_default();
+                self.put_member(id, Some(Member { current: current.clone().unwrap_or_default(), ..member }));
+            }
+        }
+    }
+
+    fn put_member(&mut self, id: &ByteString, member: Option<Member>) {
+        if let Some(before) = self.members.get(id) {
+            let instance = before.subscription.instance_id.as_ref();
+            if let Some(instance) = instance.filter(|instance| self.instances.get(*instance) == Some(id)) {
+                self.instances.remove(instance);
+            }
+            for partition in before.current.held() {
+                match self.holders.get_mut(&partition) {
+                    Some(count) if *count > 1 => *count -= 1,
+                    _ => drop(self.holders.remove(&partition)),
+                }
+            }
+        }
+        if let Some(member) = &member {
+            if let Some(instance) = &member.subscription.instance_id {
+                self.instances.insert(instance.clone(), owned(id));
+            }
+            member.current.held().for_each(|partition| *self.holders.entry(partition).or_default() += 1);
+        }
+        put(&mut self.members, id, member);
+    }
+}
+
+fn put<V: Clone>(map: &mut OrdMap<ByteString, V>, key: &ByteString, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(owned(key), value),
+        None => map.remove(key),
+    };
+}
+
+/// Partitions as messages list them: the id of each topic with its indexes.
+pub fn by_topic(
+    partitions: impl IntoIterator<Item = TopicPartition>,
+) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    for (topic, index) in partitions {
+        topics.entry(topic.0).or_default().push(index.0);
+    }
+    topics.into_iter()
+}
+
+/// The partitions of one entry of such a list.
+pub fn of_topic(topic: Uuid, indexes: &[i32]) -> impl Iterator<Item = TopicPartition> {
+    indexes.iter().map(move |index| (TopicId(topic), PartitionIndex(*index)))
+}

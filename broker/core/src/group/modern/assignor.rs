@@ -1,0 +1,229 @@
+//! The assignors, which compute the target of every member. None of them looks at racks, as in Kafka 4.3.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_protocol::TopicId;
+
+use super::{Partitions, TopicPartition};
+
+/// Passes over all topics that even out members with unequal subscriptions.
+const ROUNDS_MAX: usize = 16;
+
+/// A way to assign partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Assignor {
+    /// Members get equal numbers, and keep as many of their partitions as that allows.
+    Uniform,
+    /// Members get neighbouring partitions, and the same indexes of topics with equal sizes.
+    Range,
+    /// For share groups: every member gets a partition, and every partition equally many members.
+    Simple,
+}
+
+/// A member as an assignor sees it.
+pub(super) struct Subscriber {
+    pub(super) topics: BTreeSet<TopicId>,
+    pub(super) target: Arc<Partitions>,
+}
+
+/// The partitions of the topics that have the same subscribers.
+struct Pool {
+    partitions: Vec<TopicPartition>,
+    /// What each subscriber has of them, by its place in the list of members.
+    shares: BTreeMap<usize, Vec<TopicPartition>>,
+}
+
+impl Assignor {
+    /// The name that clients ask for.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Uniform => "uniform",
+            Self::Range => "range",
+            Self::Simple => "simple",
+        }
+    }
+
+    /// The target of each member, in the order of `members`.
+    pub(super) fn assign(self, members: &[Subscriber], partitions: &Partitions) -> Vec<Partitions> {
+        let mut pools = pools(members, partitions);
+        match self {
+            Self::Uniform => uniform(members, &mut pools),
+            Self::Range => pools.iter_mut().for_each(Pool::cut_into_ranges),
+            Self::Simple => pools.iter_mut().for_each(Pool::share),
+        }
+        let mut targets = vec![Partitions::new(); members.len()];
+        for (member, share) in pools.into_iter().flat_map(|pool| pool.shares) {
+            targets[member].extend(share);
+        }
+        targets
+    }
+}
+
+/// Pools with few subscribers come first: they leave the least choice.
+fn pools(members: &[Subscriber], partitions: &Partitions) -> Vec<Pool> {
+    let mut pools: BTreeMap<Vec<usize>, Vec<TopicPartition>> = BTreeMap::new();
+    for topic in Vec::from_iter(partitions.iter().copied()).chunk_by(|one, other| one.0 == other.0) {
+        let subscribers = (0..members.len()).filter(|member| members[*member].topics.contains(&topic[0].0));
+        pools.entry(subscribers.collect()).or_default().extend(topic);
+    }
+    let pools = pools.into_iter().filter(|(subscribers, _)| !subscribers.is_empty());
+    let pool = |(subscribers, partitions): (Vec<usize>, _)| Pool {
+        partitions,
+        shares: subscribers.into_iter().map(|member| (member, Vec::new())).collect(),
+    };
+    let mut pools: Vec<_> = pools.map(pool).collect();
+    pools.sort_by_key(|pool| pool.shares.len());
+    pools
+}
+
+fn uniform(members: &[Subscriber], pools: &mut [Pool]) {
+    let owners =
+        members.iter().enumerate().flat_map(|(place, it)| it.target.iter().map(move |held| (*held, place)));
+    let (owners, mut loads) = (owners.collect(), vec![0; members.len()]);
+    pools.iter_mut().for_each(|pool| pool.keep(&owners, &mut loads));
+    pools.iter_mut().for_each(|pool| pool.deal(&mut loads));
+    for _ in 0..ROUNDS_MAX {
+        if pools.iter_mut().map(|pool| pool.even_out(&mut loads)).sum::<usize>() == 0 {
+            break;
+        }
+    }
+}
+
+impl Pool {
+    /// Leaves partitions with their owners.
+    fn keep(&mut self, owners: &BTreeMap<TopicPartition, usize>, loads: &mut [usize]) {
+        self.partitions.retain(|partition| {
+            let share = owners.get(partition).and_then(|owner| self.shares.get_mut(owner));
+            share.map(|share| share.push(*partition)).is_none()
+        });
+        for (member, share) in &mut self.shares {
+            // Members give up their last partitions, which are then of many topics.
+            share.sort_by_key(|(topic, index)| (*index, *topic));
+            loads[*member] += share.len();
+        }
+    }
+
+    fn by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
+        self.shares.keys().map(|member| (loads[*member], *member)).collect()
+    }
+
+    /// Gives each partition without an owner to the member that has the fewest.
+    fn deal(&mut self, loads: &mut [usize]) {
+        let mut takers = self.by_load(loads);
+        for partition in self.partitions.drain(..) {
+            let Some((_, taker)) = takers.pop_first() else { return };
+            self.shares.entry(taker).or_default().push(partition);
+            loads[taker] += 1;
+            takers.insert((loads[taker], taker));
+        }
+    }
+
+    /// Moves partitions from the members with the most to those with the fewest. Returns how many moved.
+    fn even_out(&mut self, loads: &mut [usize]) -> usize {
+        let (mut order, mut moved) = (self.by_load(loads), 0);
+        while let (Some((most, giver)), Some(&(fewest, taker))) = (order.pop_last(), order.first())
+            && most > fewest + 1
+        {
+            let Some(partition) = self.shares.entry(giver).or_default().pop() else { continue };
+            self.shares.entry(taker).or_default().push(partition);
+            (loads[giver], loads[taker]) = (most - 1, fewest + 1);
+            order.pop_first();
+            order.extend([(most - 1, giver), (fewest + 1, taker)]);
+            moved += 1;
+        }
+        moved
+    }
+
+    fn cut_into_ranges(&mut self) {
+        let members = self.shares.len();
+        for topic in self.partitions.chunk_by(|one, other| one.0 == other.0) {
+            let mut rest = topic.iter();
+            for (place, share) in self.shares.values_mut().enumerate() {
+                share.extend(
+                    rest.by_ref().take(topic.len() / members + usize::from(place < topic.len() % members)),
+                );
+            }
+        }
+    }
+
+    fn share(&mut self) {
+        let (members, partitions) = (self.shares.len(), self.partitions.len());
+        let seats = members.next_multiple_of(partitions);
+        for (place, share) in self.shares.values_mut().enumerate() {
+            let own = place * seats / members..(place + 1) * seats / members;
+            share.extend(own.map(|seat| self.partitions[seat % partitions]));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::Uuid;
+    use proptest::prelude::*;
+
+    use super::super::of_topic;
+    use super::*;
+
+    fn topics(sizes: &[i32]) -> Partitions {
+        let topic = |(id, size): (u128, &i32)| {
+            Vec::from_iter(of_topic(Uuid::from_u128(id), &Vec::from_iter(0..*size)))
+        };
+        (0..).zip(sizes).flat_map(topic).collect()
+    }
+
+    fn subscribers(count: usize, all: &Partitions, targets: &[Partitions]) -> Vec<Subscriber> {
+        let subscriber = |place| Subscriber {
+            topics: all.iter().map(|(topic, _)| *topic).collect(),
+            target: Arc::new(targets.get(place).cloned().unwrap_or_default()),
+        };
+        (0..count).map(subscriber).collect()
+    }
+
+    #[test]
+    fn range_gives_a_member_the_same_indexes_of_each_topic() {
+        let all = topics(&[5, 5]);
+        let targets = Assignor::Range.assign(&subscribers(2, &all, &[]), &all);
+        let indexes = |target: &Partitions| Vec::from_iter(target.iter().map(|(_, index)| index.0));
+        assert_eq!((indexes(&targets[0]), indexes(&targets[1])), (vec![0, 1, 2, 0, 1, 2], vec![3, 4, 3, 4]));
+    }
+
+    #[test]
+    fn uniform_evens_out_unequal_subscriptions() {
+        let all = topics(&[4, 8]);
+        let mut members = subscribers(3, &all, std::slice::from_ref(&all));
+        members[2].topics.pop_last();
+        let targets = Assignor::Uniform.assign(&members, &all);
+        assert_eq!(Vec::from_iter(targets.iter().map(Partitions::len)), [4, 4, 4]);
+        assert_eq!(targets[2], topics(&[4]));
+    }
+
+    proptest! {
+        #[test]
+        fn uniform_is_even_and_moves_no_partition_between_members_that_stay(
+            sizes in prop::collection::vec(1..20, 1..4), before in 1..12usize, after in 1..12usize,
+        ) {
+            let all = topics(&sizes);
+            let first = Assignor::Uniform.assign(&subscribers(before, &all, &[]), &all);
+            let second = Assignor::Uniform.assign(&subscribers(after, &all, &first), &all);
+            let mut assigned = Vec::from_iter(second.iter().flatten());
+            assigned.sort();
+            prop_assert!(assigned.into_iter().eq(&all));
+            prop_assert!(second.iter().all(|it| (all.len() / after..=all.len().div_ceil(after)).contains(&it.len())));
+            for (old, new) in first.iter().zip(&second) {
+                let (smaller, larger) = if after > before { (new, old) } else { (old, new) };
+                prop_assert!(smaller.is_subset(larger));
+            }
+        }
+
+        #[test]
+        fn simple_leaves_no_member_idle_and_shares_all_partitions_equally(size in 1..20, count in 1..50usize) {
+            let all = topics(&[size]);
+            let targets = Assignor::Simple.assign(&subscribers(count, &all, &[]), &all);
+            prop_assert!(targets.iter().all(|target| !target.is_empty()));
+            for partition in &all {
+                prop_assert_eq!(targets.iter().filter(|it| it.contains(partition)).count(), count.div_ceil(all.len()));
+            }
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Members of the classic protocol in a consumer group. Each of them rebalances alone.
+//!
+//! - JoinGroup is answered at once, without a leader. The generation is the member epoch.
+//! - SyncGroup returns the member's own assignment.
+//! - Heartbeat returns REBALANCE_IN_PROGRESS when the member has partitions to give up or to get.
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use milena_protocol::ids::base64;
+use milena_protocol::messages::client_data::consumer_protocol_assignment::{
+    self, ConsumerProtocolAssignment,
+};
+use milena_protocol::messages::client_data::consumer_protocol_subscription::ConsumerProtocolSubscription;
+use milena_protocol::messages::group_records::consumer_group_member_metadata::{
+    ClassicMemberMetadata, ClassicProtocol,
+};
+use milena_protocol::{Decoder, ErrorCode, Message, TopicId};
+
+use super::{
+    Draft, Member, MemberState, ModernGroup, ModernType, Partitions, Subscription, TopicPartition, by_topic,
+    of_topic,
+};
+use crate::group::Turn;
+use crate::group::classic::CONSUMER;
+use crate::group::deadlines::Timer;
+use crate::group::member::{Member as ClassicMember, owned};
+use crate::group::request::{Caller, JoinGroup, JoinRefused, Joined, SyncGroup, Synced};
+use crate::group::settings::NAME_BYTES_MAX;
+use crate::group::table::Groups;
+use crate::machine::Ticket;
+
+pub(in crate::group) fn join(
+    groups: &mut Groups,
+    turn: &mut Turn<'_>,
+    request: JoinGroup,
+) -> Result<Joined, JoinRefused> {
+    let given = request.member.clone();
+    let refused = |error| JoinRefused { error, member: given.clone() };
+    let id = if given.is_empty() { base64(request.random).into() } else { owned(&given) };
+    let mut draft = open(groups, &request.group).map_err(refused)?;
+    admit(&mut draft, turn, &id, &request).map_err(refused)?;
+    if given.is_empty() && request.instance.is_none() && request.requires_known_member {
+        return Err(JoinRefused { error: ErrorCode::MemberIdRequired, member: id });
+    }
+    let member = ClassicMember::joining(id.clone(), request, Ticket::default());
+    let (subscription, held) =
+        subscription_of(turn, &member).ok_or_else(|| refused(ErrorCode::InconsistentGroupProtocol))?;
+    let has_other_topics = draft.subscribe(&id, subscription);
+    draft.update_epoch(turn);
+    draft.update_target(turn, draft.group.pace(turn));
+    let generation = draft.reconcile(turn, &id, Some(&held), has_other_topics).epoch;
+    let group = draft.group.id.clone();
+    turn.deadlines.set(Timer::Session(group.clone(), id.clone()), turn.after_ms(member.session_timeout_ms));
+    turn.deadlines.set(Timer::Rebalance(group, id.clone()), turn.after_ms(member.rebalance_timeout_ms));
+    if member.is_static() {
+        draft.downgrade(turn);
+    }
+    draft.finish(groups, turn);
+    Ok(Joined {
+        member: id,
+        generation,
+        protocol_type: Some(CONSUMER.into()),
+        protocol: member.protocols.first().map(|protocol| protocol.name.clone()),
+        leader: ByteString::new(),
+        skip_assignment: false,
+        members: Vec::new(),
+    })
+}
+
+fn admit(draft: &mut Draft, turn: &Turn<'_>, id: &ByteString, request: &JoinGroup) -> Result<(), ErrorCode> {
+    if id.len() > NAME_BYTES_MAX {
+        return Err(ErrorCode::UnknownMemberId);
+    }
+    draft.check_room(turn, id, request.instance.as_ref()).map_err(|refusal| refusal.code)?;
+    let is_understood = request.protocol_type == CONSUMER
+        && request.protocols.iter().any(|protocol| draft.group.classic_members_support(&protocol.name));
+    if !is_understood || !(turn.settings.may_upgrade || turn.settings.may_downgrade) {
+        return Err(ErrorCode::InconsistentGroupProtocol);
+    }
+    let Some(instance) = &request.instance else { return Ok(()) };
+    if !request.member.is_empty() {
+        draft.group.caller(id, Some(instance)).map_err(|refusal| refusal.code)?;
+    } else if let Some(owner) = draft.group.instances.get(instance).cloned() {
+        draft.replace(&owner, id);
+    }
+    Ok(())
+}
+
+pub(in crate::group) fn sync(
+    groups: &Groups,
+    turn: &mut Turn<'_>,
+    request: SyncGroup,
+) -> Result<Synced, ErrorCode> {
+    let SyncGroup { caller, protocol_type, protocol, .. } = request;
+    let group = open(groups, &caller.group)?.group;
+    let member = heard(&group, turn, &caller)?;
+    let own = member.classic().and_then(|classic| classic.supported_protocols.first());
+    let own = own.filter(|own| {
+        protocol.as_ref().is_none_or(|name| *name == own.name)
+            && protocol_type.as_ref().is_none_or(|it| it == CONSUMER)
+    });
+    let own = own.ok_or(ErrorCode::InconsistentGroupProtocol)?;
+    if member.current.epoch < group.target_epoch && member.current.state != MemberState::Unrevoked {
+        return Err(must_join(&group, turn, &caller.member, &member));
+    }
+    turn.deadlines.cancel(&Timer::Rebalance(caller.group, caller.member));
+    let assignment = assignment_bytes(turn, member.current.assigned.keys().copied(), &own.metadata);
+    Ok(Synced { protocol_type, protocol, assignment })
+}
+
+pub(in crate::group) fn heartbeat(
+    groups: &mut Groups,
+    turn: &mut Turn<'_>,
+    caller: &Caller,
+) -> Result<(), ErrorCode> {
+    let mut draft = open(groups, &caller.group)?;
+    let member = heard(&draft.group, turn, caller)?;
+    // The group may have no other member whose heartbeat would do this.
+    draft.update_epoch(turn);
+    draft.update_target(turn, draft.group.pace(turn));
+    let (group, current) = (&draft.group, &member.current);
+    let is_within_reach =
+        |it: &TopicPartition| current.assigned.contains_key(it) || !group.holders.contains_key(it);
+    let has_work = match current.state {
+        _ if current.epoch < group.target_epoch => true,
+        MemberState::Stable => false,
+        MemberState::Unrevoked => true,
+        MemberState::Unreleased => group.target(&caller.member).iter().all(is_within_reach),
+    };
+    let result = if has_work { Err(must_join(group, turn, &caller.member, &member)) } else { Ok(()) };
+    draft.finish(groups, turn);
+    result
+}
+
+fn open(groups: &Groups, id: &ByteString) -> Result<Draft, ErrorCode> {
+    Draft::open(groups, id, ModernType::Consumer).map_err(|_| ErrorCode::UnknownMemberId)
+}
+
+/// Checks the caller and renews its session.
+fn heard(group: &ModernGroup, turn: &mut Turn<'_>, caller: &Caller) -> Result<Member, ErrorCode> {
+    let member = group.caller(&caller.member, caller.instance.as_ref()).map_err(|refusal| refusal.code)?;
+    let session_ms = member.classic().ok_or(ErrorCode::UnknownMemberId)?.session_timeout_ms;
+    if caller.generation != member.current.epoch {
+        return Err(ErrorCode::IllegalGeneration);
+    }
+    turn.deadlines.set(Timer::Session(group.id.clone(), owned(&caller.member)), turn.after_ms(session_ms));
+    Ok(member.clone())
+}
+
+fn must_join(group: &ModernGroup, turn: &mut Turn<'_>, id: &ByteString, member: &Member) -> ErrorCode {
+    let joined_by = turn.after_ms(member.subscription.rebalance_timeout_ms);
+    turn.deadlines.start(Timer::Rebalance(group.id.clone(), owned(id)), joined_by);
+    ErrorCode::RebalanceInProgress
+}
+
+impl ModernGroup {
+    pub(super) fn classic_members_support(&self, protocol: &str) -> bool {
+        let mut classics = self.members.values().filter_map(Member::classic);
+        classics.all(|classic| classic.supported_protocols.iter().any(|it| it.name == protocol))
+    }
+}
+
+/// What a classic member asks for, and the partitions that it says it owns. `None` if its metadata is malformed.
+pub(super) fn subscription_of(turn: &Turn<'_>, member: &ClassicMember) -> Option<(Subscription, Partitions)> {
+    let told: ConsumerProtocolSubscription = embedded(&member.protocols.first()?.metadata)?;
+    let held = by_names(turn, told.owned_partitions.iter().map(|it| (&it.topic, &it.partitions)));
+    let protocols =
+        member.protocols.iter().cloned().map(|it| ClassicProtocol { name: it.name, metadata: it.metadata });
+    let subscription = Subscription {
+        instance_id: member.instance.clone(),
+        rack_id: told.rack_id.filter(|rack| !rack.is_empty()),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        subscribed_topic_names: told.topics,
+        subscribed_topic_regex: Some(ByteString::new()),
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        server_assignor: None,
+        classic_member_metadata: Some(ClassicMemberMetadata {
+            session_timeout_ms: member.session_timeout_ms,
+            supported_protocols: protocols.collect(),
+        }),
+    };
+    Some((subscription, held))
+}
+
+/// The version that a message of the consumer protocol is read in. Later versions only add fields.
+fn version<M: Message>(bytes: &[u8]) -> Option<i16> {
+    Some(i16::from_be_bytes(*bytes.first_chunk()?).min(*M::VERSIONS.end())).filter(|version| *version >= 0)
+}
+
+pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
+    let version = version::<M>(bytes)?;
+    M::decode(&mut Decoder::new(bytes.slice(size_of::<i16>()..)), version).ok()
+}
+
+pub(super) fn by_names<'a>(
+    turn: &Turn<'_>,
+    topics: impl Iterator<Item = (&'a ByteString, &'a Vec<i32>)>,
+) -> Partitions {
+    topics
+        .filter_map(|(name, indexes)| Some(of_topic(turn.topics.image.topic(name)?.id.0, indexes)))
+        .flatten()
+        .collect()
+}
+
+/// An assignment in the version of the member's `metadata`.
+pub(super) fn assignment_bytes(
+    turn: &Turn<'_>,
+    partitions: impl Iterator<Item = TopicPartition>,
+    metadata: &[u8],
+) -> Bytes {
+    let topics = by_topic(partitions).filter_map(|(id, partitions)| {
+        let topic = turn.topics.image.topic_by_id(TopicId(id))?.name.clone();
+        Some(consumer_protocol_assignment::TopicPartition { topic, partitions })
+    });
+    let assignment = ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
+    assignment.to_versioned_bytes(version::<ConsumerProtocolAssignment>(metadata).unwrap_or_default())
+}

@@ -1,0 +1,208 @@
+//! A group as it will be once the records of a step are replayed, and the changes that most steps are made of.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_protocol::ErrorCode;
+
+use super::assignor::Subscriber;
+use super::record::detached;
+use super::{Assignor, Change, Current, ModernGroup, ModernType, Notes, Partitions, Subscription};
+use crate::controller::Refusal;
+use crate::group::record::GroupRecord;
+use crate::group::settings::{MEMBERS_MAX, Pace};
+use crate::group::table::Groups;
+use crate::group::{GroupSettings, Turn};
+
+/// See the file. A draft that is dropped changes nothing.
+pub(super) struct Draft {
+    pub(super) group: ModernGroup,
+    pub(super) notes: Notes,
+    pub(super) records: Vec<GroupRecord>,
+    /// The group needs a new epoch, whatever its topics are.
+    pub(super) is_changed: bool,
+}
+
+impl Draft {
+    pub(super) fn new(group: ModernGroup) -> Self {
+        Self { group, notes: Notes::default(), records: Vec::new(), is_changed: false }
+    }
+
+    /// Of a group that exists with this type.
+    pub(super) fn open(groups: &Groups, id: &ByteString, kind: ModernType) -> Result<Self, Refusal> {
+        let message = match groups.modern(id).filter(|group| group.kind == kind) {
+            Some(group) => {
+                let notes = groups.notes.get(id).copied().unwrap_or_default();
+                return Ok(Self { notes, ..Self::new(group.clone()) });
+            }
+            None if groups.contains(id) => format!("Group {id} is not a {} group.", kind.name()),
+            None => format!("Group {id} not found."),
+        };
+        Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
+    }
+
+    /// Hands the records to the log.
+    pub(super) fn finish(self, groups: &mut Groups, turn: &mut Turn<'_>) {
+        groups.notes.insert(self.group.id, self.notes);
+        turn.out.records.extend(self.records);
+    }
+
+    pub(super) fn write(&mut self, change: Change) {
+        self.group.apply(&change);
+        self.records.push(self.group.record(change));
+    }
+
+    pub(super) fn check_room(
+        &self,
+        turn: &Turn<'_>,
+        id: &ByteString,
+        instance: Option<&ByteString>,
+    ) -> Result<(), Refusal> {
+        let group = &self.group;
+        let max = match group.kind {
+            ModernType::Consumer => turn.settings.group_consumer_max_size.min(MEMBERS_MAX),
+            ModernType::Share => turn.settings.group_share_max_size,
+        };
+        let is_known =
+            || group.members.contains_key(id) || instance.is_some_and(|it| group.instances.contains_key(it));
+        if group.len() < max || is_known() {
+            return Ok(());
+        }
+        let message =
+            format!("The {} group has reached its maximum capacity of {max} members.", group.kind.name());
+        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// Stores what a member asks for. True when its topics or its regular expression have changed.
+    pub(super) fn subscribe(&mut self, id: &ByteString, mut subscription: Subscription) -> bool {
+        subscription.subscribed_topic_names.sort();
+        subscription.subscribed_topic_names.dedup();
+        let before = match self.group.members.get(id) {
+            Some(before) if *before.subscription == subscription => return false,
+            before => before.cloned().unwrap_or_default(),
+        };
+        self.write(Change::Subscription(id.clone(), Some(Arc::new(detached(subscription)))));
+        let after = &self.group.members[id];
+        let has_other_names =
+            before.subscription.subscribed_topic_names != after.subscription.subscribed_topic_names;
+        let has_other_pattern = before.pattern() != after.pattern();
+        // A new expression changes the group when it is resolved.
+        let is_resolved = after.pattern().is_none_or(|pattern| self.group.patterns.contains_key(pattern));
+        self.is_changed |=
+            has_other_names || has_other_pattern && (is_resolved || before.pattern().is_some());
+        has_other_names || has_other_pattern
+    }
+
+    pub(super) fn remove(&mut self, id: &ByteString) {
+        self.write(Change::Current(id.clone(), None));
+        self.write(Change::Target(id.clone(), None));
+        self.write(Change::Subscription(id.clone(), None));
+    }
+
+    /// A static member comes back under another id, and inherits target and assignment.
+    pub(super) fn replace(&mut self, old: &ByteString, new: &ByteString) {
+        let (Some(member), target) = (self.group.members.get(old).cloned(), self.group.target(old)) else {
+            return;
+        };
+        self.is_changed |= old != new && self.group.members.contains_key(new);
+        self.remove(old);
+        let current = Current { epoch: 0, previous_epoch: 0, ..Current::clone(&member.current) };
+        self.write(Change::Subscription(new.clone(), Some(member.subscription)));
+        self.write(Change::Target(new.clone(), Some(target)));
+        self.write(Change::Current(new.clone(), Some(Arc::new(current))));
+    }
+
+    /// Whether neither the group nor the topics have changed since a step found nothing to do.
+    pub(super) fn is_checked(&self, turn: &Turn<'_>) -> bool {
+        !self.is_changed && self.notes.checked == Some((turn.topics.version, self.group.epoch))
+    }
+
+    /// Begins a new group epoch if members, subscriptions or topics have changed.
+    pub(super) fn update_epoch(&mut self, turn: &mut Turn<'_>) {
+        if self.is_checked(turn) {
+            return;
+        }
+        for pattern in self.group.patterns.clone().keys() {
+            if !self.group.members.values().any(|member| member.pattern() == Some(pattern)) {
+                self.write(Change::Pattern(pattern.clone(), None));
+            }
+        }
+        if self.group.has_old_metadata {
+            self.write(Change::OldMetadata(None));
+        }
+        let hash = turn.topics.hash(&self.group.topics());
+        if std::mem::take(&mut self.is_changed) || hash != self.group.metadata_hash {
+            self.write(Change::Epoch(Some((self.group.epoch.saturating_add(1), hash))));
+        } else if self.records.is_empty() && self.group.uninitialized(turn).is_empty() {
+            self.notes.checked = Some((turn.topics.version, self.group.epoch));
+        }
+    }
+
+    /// Computes the target of a new group epoch, at most once in an assignment interval.
+    pub(super) fn update_target(&mut self, turn: &Turn<'_>, pace: Pace) {
+        let group = self.group.clone();
+        let is_recent =
+            (0..i64::from(pace.assignment_interval_ms)).contains(&turn.now.ms_since(group.assigned_at));
+        if group.epoch <= group.target_epoch || is_recent {
+            return;
+        }
+        // Static members come first, so that `range` gives them the same partitions after a restart.
+        let mut members = Vec::from_iter(&group.members);
+        members.sort_by_key(|(_, it)| (it.subscription.instance_id.is_none(), &it.subscription.instance_id));
+        let subscribers = members.iter().map(|(id, member)| Subscriber {
+            topics: turn.topics.ids(group.topics_of(member)),
+            target: group.target(id),
+        });
+        let partitions = &group.partitions(turn) - &group.uninitialized(turn);
+        let targets = group.assignor(turn.settings).assign(&Vec::from_iter(subscribers), &partitions);
+        for ((id, _), target) in members.into_iter().zip(targets) {
+            if group.targets.get(id).is_none_or(|before| **before != target) {
+                self.write(Change::Target(id.clone(), Some(Arc::new(target))));
+            }
+        }
+        self.write(Change::TargetEpoch(Some((group.epoch, turn.now))));
+    }
+
+    /// Takes a member one step towards its target, and returns what it has then.
+    pub(super) fn reconcile(
+        &mut self,
+        turn: &Turn<'_>,
+        id: &ByteString,
+        owned: Option<&Partitions>,
+        has_other_topics: bool,
+    ) -> Arc<Current> {
+        let Some(member) = self.group.members.get(id) else { return Arc::default() };
+        if !has_other_topics && member.current.has_reached(self.group.target_epoch) {
+            return member.current.clone();
+        }
+        let topics = turn.topics.ids(self.group.topics_of(member));
+        let next = Arc::new(self.group.next_assignment((id, &member.current), &topics, owned));
+        if next != member.current {
+            self.write(Change::Current(id.clone(), Some(next.clone())));
+        }
+        next
+    }
+}
+
+impl ModernGroup {
+    /// The assignor that most members ask for; the broker's first where none does.
+    pub(super) fn assignor(&self, settings: &GroupSettings) -> Assignor {
+        if self.kind == ModernType::Share {
+            return Assignor::Simple;
+        }
+        let wishes =
+            || self.members.values().filter_map(|member| member.subscription.server_assignor.as_deref());
+        let votes = |assignor: &Assignor| wishes().filter(|wish| *wish == assignor.name()).count();
+        settings.group_consumer_assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
+    }
+
+    /// The partitions of all subscribed topics.
+    pub(super) fn partitions(&self, turn: &Turn<'_>) -> Partitions {
+        let topics = self.topics().into_iter().filter_map(|name| turn.topics.image.topic(name));
+        topics.flat_map(|topic| topic.partitions().map(|(index, _)| (topic.id, index))).collect()
+    }
+
+    pub(super) fn pace(&self, turn: &Turn<'_>) -> Pace {
+        turn.settings.pace(&turn.topics.image, &self.id, self.kind)
+    }
+}

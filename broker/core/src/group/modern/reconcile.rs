@@ -1,0 +1,105 @@
+//! The way of one member to its target: revoke, advance, assign.
+//!
+//! | state | entered when | left when |
+//! |---|---|---|
+//! | Unrevoked | the member has partitions outside its target; it keeps its epoch | a heartbeat lists what it owns, without them |
+//! | Unreleased | it has the epoch of the target, and other members hold a part of the target | they have given that up |
+//! | Stable | it has its whole target | the target or its subscription changes |
+//!
+//! A partition is free when no other member has it assigned or is still revoking it (KAFKA-16147, KAFKA-19449). Members of a share
+//! group get their target at once. Source: `CurrentAssignmentBuilder` of Apache Kafka 4.3.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+use milena_protocol::TopicId;
+
+use super::{ModernGroup, ModernType, Partitions, TopicPartition};
+
+/// Partitions, each with the member epoch at which it was assigned (KIP-1251).
+pub(super) type Held = BTreeMap<TopicPartition, i32>;
+
+/// See the file. The numbers are those of the record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MemberState {
+    Stable = 0,
+    Unrevoked = 1,
+    Unreleased = 2,
+}
+
+/// The current assignment of a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Current {
+    pub(super) epoch: i32,
+    pub(super) previous_epoch: i32,
+    pub(super) state: MemberState,
+    pub(super) assigned: Held,
+    pub(super) revoking: Held,
+}
+
+impl Default for Current {
+    fn default() -> Self {
+        Self::stable((-1, 0), [])
+    }
+}
+
+impl Current {
+    pub(super) fn stable(
+        (previous_epoch, epoch): (i32, i32),
+        partitions: impl IntoIterator<Item = TopicPartition>,
+    ) -> Self {
+        let assigned = partitions.into_iter().map(|partition| (partition, epoch)).collect();
+        Self { epoch, previous_epoch, state: MemberState::Stable, assigned, revoking: Held::new() }
+    }
+
+    pub(super) fn has_reached(&self, epoch: i32) -> bool {
+        self.state == MemberState::Stable && self.epoch == epoch
+    }
+
+    /// The partitions that the member may be reading.
+    pub(super) fn held(&self) -> impl Iterator<Item = TopicPartition> {
+        self.assigned.keys().chain(self.revoking.keys()).copied()
+    }
+
+    fn split(&self, stays: impl Fn(&TopicPartition) -> bool) -> (Held, Held) {
+        self.assigned.clone().into_iter().partition(|(partition, _)| stays(partition))
+    }
+}
+
+impl ModernGroup {
+    /// The next assignment of a member that subscribes to `topics`. `owned` is what it says that it has; `None` proves nothing.
+    pub(super) fn next_assignment(
+        &self,
+        (id, current): (&ByteString, &Current),
+        topics: &BTreeSet<TopicId>,
+        owned: Option<&Partitions>,
+    ) -> Current {
+        let target: Partitions =
+            self.target(id).iter().filter(|(topic, _)| topics.contains(topic)).copied().collect();
+        if self.kind == ModernType::Share {
+            return Current::stable((current.epoch, self.target_epoch), target);
+        }
+        let owns_any = |held: &Held| held.keys().any(|it| owned.is_none_or(|owned| owned.contains(it)));
+        if owns_any(&current.revoking) {
+            let (assigned, mut revoking) = current.split(|(topic, _)| topics.contains(topic));
+            revoking.extend(&current.revoking);
+            return Current { assigned, revoking, ..*current };
+        }
+        let (mut assigned, revoking) = current.split(|partition| target.contains(partition));
+        let previous_epoch = current.epoch;
+        if owns_any(&revoking) {
+            return Current {
+                epoch: current.epoch,
+                previous_epoch,
+                state: MemberState::Unrevoked,
+                assigned,
+                revoking,
+            };
+        }
+        let is_free =
+            |it: &&TopicPartition| !self.holders.contains_key(*it) || current.revoking.contains_key(*it);
+        assigned.extend(target.iter().filter(is_free).map(|partition| (*partition, self.target_epoch)));
+        let state = if assigned.len() < target.len() { MemberState::Unreleased } else { MemberState::Stable };
+        Current { epoch: self.target_epoch, previous_epoch, state, assigned, revoking: Held::new() }
+    }
+}

@@ -1,0 +1,108 @@
+//! Regular expressions in the syntax of RE2/J, which clients subscribe with, for the `regex` crate. Both match in linear time.
+//!
+//! Only RE2/J has `\Q..\E` and a literal `{`. Only `regex` has operators and classes inside classes, `\<`, `\>`, `\u` and the flags
+//! `x`, `R` and `u`.
+
+use regex::{Regex, RegexBuilder};
+
+/// RE2's limit on a counted repetition.
+const REPETITIONS_MAX: u32 = 1_000;
+/// The size of a compiled expression.
+const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Compiles an expression that must match a whole name.
+///
+/// # Errors
+/// The reason why it is no expression.
+pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
+    let build = |pattern: &str| {
+        let built = RegexBuilder::new(pattern).octal(true).size_limit(COMPILED_BYTES_MAX).build();
+        built.map_err(|error| error.to_string().lines().last().unwrap_or_default().replace("error: ", ""))
+    };
+    let translated = translate(pattern)?;
+    // Alone first: between the anchors `a)(b` would be an expression.
+    build(&translated)?;
+    build(&format!(r"\A(?:{translated})\z"))
+}
+
+fn translate(pattern: &str) -> Result<String, &'static str> {
+    let (mut out, mut rest, mut is_in_class) = (String::new(), pattern, false);
+    while let Some(next) = rest.chars().next() {
+        let after = &rest[next.len_utf8()..];
+        let copied_bytes = match next {
+            '\\' => {
+                rest = escape(after, &mut out)?;
+                continue;
+            }
+            '[' if !is_in_class => {
+                is_in_class = true;
+                ["[^]", "[]"].iter().find(|start| rest.starts_with(**start)).map_or(1, |start| start.len())
+            }
+            '[' if after.starts_with(':') => rest.find(":]").map_or(0, |end| end + 2),
+            ']' => {
+                is_in_class = false;
+                1
+            }
+            '[' | '&' | '~' => 0,
+            '-' if out.ends_with('-') => 0,
+            '{' if !is_in_class => repetition(after)?,
+            '(' if !is_in_class && has_unknown_flag(after) => {
+                return Err("invalid or unsupported Perl syntax");
+            }
+            _ => next.len_utf8(),
+        };
+        if copied_bytes == 0 {
+            out.push('\\');
+        }
+        let (copied, behind) = rest.split_at(copied_bytes.max(1));
+        out.push_str(copied);
+        rest = behind;
+    }
+    Ok(out)
+}
+
+/// Translates what follows a backslash, and returns the rest.
+fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, &'static str> {
+    let letter = text.chars().next().ok_or("trailing backslash at end of expression")?;
+    let mut rest = &text[letter.len_utf8()..];
+    match letter {
+        'Q' => {
+            let (quoted, behind) = rest.split_once(r"\E").unwrap_or((rest, ""));
+            out.push_str(&regex::escape(quoted));
+            rest = behind;
+        }
+        'u' | 'U' => return Err("invalid escape sequence"),
+        '1'..='7' if !rest.starts_with(|digit: char| digit.is_digit(8)) => {
+            return Err("invalid escape sequence");
+        }
+        '<' | '>' => out.push(letter),
+        // As in RE2 these are ASCII, which also keeps their repetitions small.
+        'w' => out.push_str("[[:word:]]"),
+        'd' => out.push_str("[0-9]"),
+        'p' | 'P' | 'x' if rest.starts_with('{') => {
+            let (name, behind) = rest.split_once('}').ok_or("invalid escape sequence")?;
+            out.push_str(&format!("\\{letter}{name}}}"));
+            rest = behind;
+        }
+        _ => out.extend(['\\', letter]),
+    }
+    Ok(rest)
+}
+
+/// The length of `{2}`, `{2,}` or `{2,5}` by what follows the brace; 0 where the brace is a letter.
+fn repetition(text: &str) -> Result<usize, &'static str> {
+    let (inside, behind) =
+        text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
+    let (min, max) = inside.split_once(',').unwrap_or((inside, ""));
+    if !behind.starts_with('}') || min.is_empty() || max.contains(',') {
+        return Ok(0);
+    }
+    let is_allowed =
+        |count: &str| count.is_empty() || count.parse().is_ok_and(|count: u32| count <= REPETITIONS_MAX);
+    if is_allowed(min) && is_allowed(max) { Ok(inside.len() + 2) } else { Err("invalid repeat count") }
+}
+
+fn has_unknown_flag(group: &str) -> bool {
+    let flags = group.strip_prefix('?').unwrap_or_default().chars();
+    flags.take_while(|flag| flag.is_ascii_alphabetic() || *flag == '-').any(|flag| "xRu".contains(flag))
+}

@@ -1,0 +1,370 @@
+//! A share partition at its leader: the state of every record from the start offset on.
+//!
+//! | from | to | when |
+//! |---|---|---|
+//! | available | acquired | a member fetches the record; its delivery count grows |
+//! | available | archived | it is a marker, was aborted, or was removed by compaction |
+//! | acquired | acknowledged | the member accepts it |
+//! | acquired | archived | the member rejects it, or its last delivery fails |
+//! | acquired | available | the member releases it, its session ends, or its lock runs out |
+//!
+//! The start moves over finished records. Acquiring is not stored, so a new leader may forget a delivery. Every other change is
+//! stored before its request is answered ([`SharePartition::take_changes`]); where that fails, the leader reads the state anew.
+//! Source: `SharePartition` of Apache Kafka 4.3.
+
+use std::ops::Range;
+
+use bytestring::ByteString;
+pub use milena_protocol::messages::share_fetch::AcknowledgementBatch as Acknowledgement;
+use milena_protocol::messages::share_fetch::AcquiredRecords;
+use milena_protocol::{ErrorCode, Offset, Timestamp};
+
+use super::ranges::{Ranges, cut, inclusive, parts};
+use super::record::{ACKNOWLEDGED, ARCHIVED, AVAILABLE, state_batch};
+use super::states::RANGES_MAX;
+use super::{ShareSettings, Stored};
+
+/// The types of an acknowledgement. A gap is an offset without a record.
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+/// How far beyond the start even a single batch is handed out: each record may become a range of the stored state.
+const SPAN_MAX: i64 = RANGES_MAX as i64;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+enum RecordState {
+    #[default]
+    Available,
+    Acquired {
+        member: ByteString,
+        until: Timestamp,
+    },
+    Acknowledged,
+    Archived,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Delivery {
+    state: RecordState,
+    count: i16,
+}
+
+impl Delivery {
+    fn is_finished(&self) -> bool {
+        matches!(self.state, RecordState::Acknowledged | RecordState::Archived)
+    }
+
+    fn lock(&self) -> Option<(&ByteString, Timestamp)> {
+        if let RecordState::Acquired { member, until } = &self.state { Some((member, *until)) } else { None }
+    }
+}
+
+/// A batch of the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BatchSpan {
+    /// Its offsets.
+    pub offsets: Range<i64>,
+    /// False for markers, and for aborted records where the group reads committed ones.
+    pub is_deliverable: bool,
+}
+
+/// What a member asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Demand {
+    /// The member.
+    pub member: ByteString,
+    /// How many records.
+    pub records_max: i64,
+    /// Not one more (KIP-1206). Otherwise the last batch is handed out whole.
+    pub is_exact: bool,
+    /// The size from which acquired batches are listed apart.
+    pub batch_size: i64,
+}
+
+/// Numbers of records, for people.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// Members hold them.
+    pub held: i64,
+    /// They were delivered and wait for another delivery.
+    pub released: i64,
+    /// They were rejected or used up their deliveries, since the state was read.
+    pub given_up: i64,
+}
+
+/// See the file. Times are those of a clock that nobody sets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharePartition {
+    /// The values in effect; the owner keeps them current.
+    pub settings: ShareSettings,
+    start: i64,
+    /// Offsets without an entry were never delivered.
+    deliveries: Ranges<Delivery>,
+    /// State and delivery count of what is not stored yet.
+    unstored: Ranges<(i8, i16)>,
+    changes: u64,
+    given_up: i64,
+}
+
+impl SharePartition {
+    /// As the share coordinator has it.
+    pub fn new(stored: &Stored, settings: ShareSettings) -> Self {
+        let mut deliveries = Ranges::new();
+        for batch in &stored.state_batches {
+            let state = match batch.delivery_state {
+                ..ACKNOWLEDGED => RecordState::Available,
+                ACKNOWLEDGED => RecordState::Acknowledged,
+                _ => RecordState::Archived,
+            };
+            let offsets = inclusive(batch.first_offset.max(stored.start_offset), batch.last_offset);
+            if !offsets.is_empty() {
+                deliveries.insert(offsets, Delivery { state, count: batch.delivery_count.max(0) });
+            }
+        }
+        let start = stored.start_offset.max(0);
+        let mut partition =
+            Self { settings, start, deliveries, unstored: Ranges::new(), changes: 0, given_up: 0 };
+        partition.advance();
+        partition
+    }
+
+    /// Grows with every change that has to be stored.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The start, and the ranges that have changed since the last call. The caller adds its epochs.
+    pub fn take_changes(&mut self) -> Stored {
+        let unstored = std::mem::take(&mut self.unstored);
+        Stored {
+            start_offset: self.start,
+            delivery_complete_count: i32::try_from(self.count(Delivery::is_finished)).unwrap_or(i32::MAX),
+            state_batches: unstored
+                .iter()
+                .map(|(offsets, (state, count))| state_batch(offsets, *state, *count))
+                .collect(),
+            ..Stored::default()
+        }
+    }
+
+    /// See the type.
+    pub fn tally(&self) -> Tally {
+        Tally {
+            held: self.count(|delivery| delivery.lock().is_some()),
+            released: self.count(|delivery| delivery.state == RecordState::Available),
+            given_up: self.given_up,
+        }
+    }
+
+    fn count(&self, counts: impl Fn(&Delivery) -> bool) -> i64 {
+        self.deliveries
+            .iter()
+            .filter(|(_, it)| counts(it))
+            .map(|(offsets, _)| offsets.end - offsets.start)
+            .sum()
+    }
+
+    /// The first record to hand out; `None` while as many records are in flight as may be.
+    pub fn next_available(&self) -> Option<Offset> {
+        let mut next = self.start;
+        for (offsets, delivery) in self.deliveries.iter() {
+            match delivery.state {
+                _ if offsets.start > next => break,
+                RecordState::Available => return Some(Offset(next)),
+                _ => next = offsets.end,
+            }
+        }
+        (next - self.start < self.settings.in_flight_max).then_some(Offset(next))
+    }
+
+    /// Retention or an administrator has deleted the records below `log_start`.
+    pub fn skip_to(&mut self, log_start: Offset) {
+        if log_start.0 > self.start {
+            self.start = log_start.0;
+            self.changes += 1;
+            cut(&mut self.deliveries, self.start);
+            self.advance();
+        }
+    }
+
+    /// Hands out records of `batches`, which the log has from [`Self::next_available`] on.
+    pub fn acquire(
+        &mut self,
+        now: Timestamp,
+        demand: &Demand,
+        batches: &[BatchSpan],
+    ) -> Vec<AcquiredRecords> {
+        let (mut acquired, mut left) = (Vec::new(), demand.records_max);
+        let Some(Offset(mut next)) = self.next_available() else { return acquired };
+        let state = RecordState::Acquired { member: demand.member.clone(), until: self.lock_end(now) };
+        for BatchSpan { offsets, is_deliverable } in batches {
+            self.archive(next..if *is_deliverable { offsets.start } else { offsets.end });
+            next = next.max(offsets.end);
+            for (part, count) in self.available(offsets.clone()) {
+                let portion = self.portion(count, offsets.end - offsets.start);
+                let is_beyond = count == 0 && part.start - self.start >= self.settings.in_flight_max;
+                if left <= 0 || is_beyond || portion.is_some() && !acquired.is_empty() {
+                    return acquired;
+                }
+                let room = if count == 0 { SPAN_MAX - (part.start - self.start) } else { SPAN_MAX };
+                let size = (part.end - part.start).min(portion.unwrap_or(room));
+                let taken = part.start..part.start + if demand.is_exact { size.min(left) } else { size };
+                let count = count.saturating_add(1);
+                list(&mut acquired, &taken, count, demand.batch_size);
+                left = if portion.is_some() { 0 } else { left - (taken.end - taken.start) };
+                self.deliveries.insert(taken, Delivery { state: state.clone(), count });
+            }
+        }
+        acquired
+    }
+
+    /// From half of its deliveries on a record comes in ever smaller portions, and at last alone: a record that crashes its
+    /// readers must not use up the deliveries of its neighbours.
+    fn portion(&self, count: i16, batch_size: i64) -> Option<i64> {
+        let max = self.settings.deliveries_max;
+        let halvings = u32::try_from(count - (max - max / 2).max(2)).ok()? + 1;
+        Some(if count >= max - 1 { 1 } else { batch_size.unbounded_shr(halvings).max(1) })
+    }
+
+    /// The available parts of a range, with their delivery counts.
+    fn available(&self, offsets: Range<i64>) -> Vec<(Range<i64>, i16)> {
+        let parts = parts(&self.deliveries, offsets.start.max(self.start)..offsets.end).into_iter();
+        let parts = parts.map(|(part, delivery)| (part, delivery.unwrap_or_default()));
+        parts
+            .filter(|(_, it)| it.state == RecordState::Available)
+            .map(|(part, it)| (part, it.count))
+            .collect()
+    }
+
+    fn archive(&mut self, offsets: Range<i64>) {
+        for (part, count) in self.available(offsets) {
+            self.settle(part, count.max(1), GAP);
+        }
+    }
+
+    /// Takes all acknowledgements of a request, or none. `may_renew`: the request says that it renews locks.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST for a malformed list, INVALID_RECORD_STATE if the member does not hold a record.
+    pub fn acknowledge(
+        &mut self,
+        now: Timestamp,
+        member: &ByteString,
+        batches: &[Acknowledgement],
+        may_renew: bool,
+    ) -> Result<(), ErrorCode> {
+        let mut steps = Vec::new();
+        for (offsets, kind) in runs(batches, if may_renew { RENEW } else { REJECT })? {
+            if self.deliveries.last_range_value().is_some_and(|(last, _)| offsets.end > last.end) {
+                return Err(ErrorCode::InvalidRequest);
+            }
+            for (part, delivery) in parts(&self.deliveries, offsets.start.max(self.start)..offsets.end) {
+                let held = delivery.filter(|it| it.lock().is_some_and(|(holder, _)| holder == member));
+                let held = held.filter(|_| kind != RENEW || self.settings.may_renew);
+                steps.push((part, held.ok_or(ErrorCode::InvalidRecordState)?.count, kind));
+            }
+        }
+        for (part, count, kind) in steps {
+            if kind == RENEW {
+                let state = RecordState::Acquired { member: member.clone(), until: self.lock_end(now) };
+                self.deliveries.insert(part, Delivery { state, count });
+            } else {
+                self.settle(part, count, kind);
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases the records of a member whose session has ended.
+    pub fn release(&mut self, member: &ByteString) {
+        self.release_where(|(holder, _)| holder == member);
+    }
+
+    /// Releases the records whose locks have run out. Returns when the next lock does.
+    pub fn expire(&mut self, now: Timestamp) -> Option<Timestamp> {
+        self.release_where(|(_, until)| until <= now);
+        self.deliveries.iter().filter_map(|(_, delivery)| Some(delivery.lock()?.1)).min()
+    }
+
+    fn release_where(&mut self, is_over: impl Fn((&ByteString, Timestamp)) -> bool) {
+        let over = self.deliveries.iter().filter(|(_, delivery)| delivery.lock().is_some_and(&is_over));
+        for (offsets, count) in
+            Vec::from_iter(over.map(|(offsets, delivery)| (offsets.clone(), delivery.count)))
+        {
+            self.settle(offsets, count, RELEASE);
+        }
+    }
+
+    fn lock_end(&self, now: Timestamp) -> Timestamp {
+        now.plus_ms(self.settings.lock_ms.into())
+    }
+
+    /// Ends a delivery as an acknowledgement of this type does.
+    fn settle(&mut self, offsets: Range<i64>, count: i16, kind: i8) {
+        let (state, stored) = match kind {
+            ACCEPT => (RecordState::Acknowledged, ACKNOWLEDGED),
+            RELEASE if count < self.settings.deliveries_max => (RecordState::Available, AVAILABLE),
+            _ => (RecordState::Archived, ARCHIVED),
+        };
+        if stored == ARCHIVED && kind != GAP {
+            self.given_up += offsets.end - offsets.start;
+        }
+        self.unstored.insert(offsets.clone(), (stored, count));
+        self.deliveries.insert(offsets, Delivery { state, count });
+        self.changes += 1;
+        self.advance();
+    }
+
+    fn advance(&mut self) {
+        while let Some((offsets, _)) =
+            self.deliveries.get_key_value(&self.start).filter(|(_, it)| it.is_finished())
+        {
+            self.start = offsets.end;
+        }
+        cut(&mut self.deliveries, self.start);
+        cut(&mut self.unstored, self.start);
+    }
+}
+
+fn list(acquired: &mut Vec<AcquiredRecords>, offsets: &Range<i64>, delivery_count: i16, batch_size: i64) {
+    let continues = |last: &&mut AcquiredRecords| {
+        (last.last_offset + 1, last.delivery_count) == (offsets.start, delivery_count)
+            && offsets.start - last.first_offset < batch_size
+    };
+    match acquired.last_mut().filter(continues) {
+        Some(last) => last.last_offset = offsets.end - 1,
+        None => acquired.push(AcquiredRecords {
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+            delivery_count,
+        }),
+    }
+}
+
+/// Ranges of one type each. A batch has one type for all its offsets, or one for each.
+fn runs(batches: &[Acknowledgement], kind_max: i8) -> Result<Vec<(Range<i64>, i8)>, ErrorCode> {
+    let (mut runs, mut next) = (Vec::new(), 0);
+    for Acknowledgement { first_offset, last_offset, acknowledge_types: kinds } in batches {
+        let offsets = inclusive(*first_offset, *last_offset);
+        let is_valid = *first_offset >= next
+            && !offsets.is_empty()
+            && (kinds.len() == 1 || i64::try_from(kinds.len()) == Ok(offsets.end - offsets.start))
+            && kinds.iter().all(|kind| (GAP..=kind_max).contains(kind));
+        if !is_valid {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        next = offsets.start;
+        for run in kinds.chunk_by(i8::eq) {
+            if runs.len() >= RANGES_MAX {
+                return Err(ErrorCode::InvalidRequest);
+            }
+            let end =
+                if kinds.len() == 1 { offsets.end } else { next.saturating_add_unsigned(run.len() as u64) };
+            runs.push((next..end, run[0]));
+            next = end;
+        }
+    }
+    Ok(runs)
+}

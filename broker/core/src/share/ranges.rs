@@ -1,0 +1,37 @@
+//! A value for each offset, kept as ranges. Neighbours with equal values are one range.
+
+use std::ops::Range;
+
+use rangemap::RangeMap;
+
+/// See the file.
+pub(super) type Ranges<T> = RangeMap<i64, T>;
+
+/// All parts of `range` in order, each with its value if it has one.
+pub(super) fn parts<T: Clone + Eq>(ranges: &Ranges<T>, range: Range<i64>) -> Vec<(Range<i64>, Option<T>)> {
+    let (mut parts, mut next) = (Vec::new(), range.start);
+    if range.is_empty() {
+        return parts;
+    }
+    for (found, value) in ranges.overlapping(&range) {
+        let part = found.start.max(next)..found.end.min(range.end);
+        parts.push((next..part.start, None));
+        next = part.end;
+        parts.push((part, Some(value.clone())));
+    }
+    parts.push((next..range.end, None));
+    parts.retain(|(part, _)| !part.is_empty());
+    parts
+}
+
+/// Forgets the offsets below `start`.
+pub(super) fn cut<T: Clone + Eq>(ranges: &mut Ranges<T>, start: i64) {
+    if start > 0 {
+        ranges.remove(0..start);
+    }
+}
+
+/// The offsets from `first` to `last`, as messages name them. Negative offsets do not exist.
+pub(super) fn inclusive(first: i64, last: i64) -> Range<i64> {
+    first.max(0)..last.saturating_add(1)
+}

@@ -1,0 +1,100 @@
+//! The records of `__share_group_state`, in Kafka's format: a snapshot of a share partition (kind 0), or an update to it (kind 1).
+
+use std::ops::Range;
+
+use bytes::Bytes;
+pub use milena_protocol::messages::share_records::share_snapshot::{
+    ShareSnapshotValue as Stored, StateBatch,
+};
+use milena_protocol::messages::share_records::{
+    ShareSnapshotKey, ShareUpdateKey, ShareUpdateValue, share_update,
+};
+use milena_protocol::{DecodeError, Decoder, Message, PartitionIndex, Record, TopicId};
+
+use super::ShareKey;
+
+/// The stored states of records. Kafka 4.3 reserves 3, archiving, which counts as archived here.
+pub(super) const AVAILABLE: i8 = 0;
+pub(super) const ACKNOWLEDGED: i8 = 2;
+pub(super) const ARCHIVED: i8 = 4;
+
+pub(super) fn state_batch(offsets: &Range<i64>, delivery_state: i8, delivery_count: i16) -> StateBatch {
+    StateBatch { first_offset: offsets.start, last_offset: offsets.end - 1, delivery_state, delivery_count }
+}
+
+/// Converts a list of state batches. Every message has a type of its own for them.
+#[macro_export]
+macro_rules! state_batches {
+    ($batches:expr => $($into:ident)::+) => {
+        $batches.iter().map(|batch| $($into)::+ {
+            first_offset: batch.first_offset,
+            last_offset: batch.last_offset,
+            delivery_state: batch.delivery_state,
+            delivery_count: batch.delivery_count,
+        }).collect()
+    };
+}
+
+/// A record.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ShareRecord {
+    /// The whole state; `None` removes it.
+    Snapshot(ShareKey, Option<Stored>),
+    /// A new start, a new leader epoch and changed ranges. The state epoch and the times are not a part of it.
+    Update(ShareKey, Stored),
+}
+
+impl ShareRecord {
+    /// Key and value as they stand in the log.
+    pub fn encode(&self) -> (Bytes, Option<Bytes>) {
+        let (Self::Snapshot(key, _) | Self::Update(key, _)) = self;
+        let (group_id, (TopicId(topic_id), PartitionIndex(partition))) = (key.group.clone(), key.partition);
+        match self {
+            Self::Snapshot(_, value) => (
+                ShareSnapshotKey { group_id, topic_id, partition }.to_key_bytes(),
+                value.as_ref().map(|value| value.to_versioned_bytes(0)),
+            ),
+            Self::Update(_, value) => {
+                let Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, .. } =
+                    *value;
+                let state_batches = state_batches!(value.state_batches => share_update::StateBatch);
+                let value = ShareUpdateValue {
+                    snapshot_epoch,
+                    leader_epoch,
+                    start_offset,
+                    delivery_complete_count,
+                    state_batches,
+                };
+                (
+                    ShareUpdateKey { group_id, topic_id, partition }.to_key_bytes(),
+                    Some(value.to_versioned_bytes(0)),
+                )
+            }
+        }
+    }
+
+    /// Reads a record of the log; `None` for a kind that is not known.
+    ///
+    /// # Errors
+    /// If the bytes are not what their first two bytes promise.
+    pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
+        let mut decoder = Decoder::new(key);
+        let kind @ (ShareSnapshotKey::KEY | ShareUpdateKey::KEY) = decoder.i16()? else { return Ok(None) };
+        let key = ShareSnapshotKey::decode(&mut decoder, 0)?;
+        let key = ShareKey::new(&key.group_id, (TopicId(key.topic_id), PartitionIndex(key.partition)));
+        if kind == ShareSnapshotKey::KEY {
+            return Ok(Some(Self::Snapshot(key, value.map(Stored::from_versioned_bytes).transpose()?)));
+        }
+        Ok(value.map(ShareUpdateValue::from_versioned_bytes).transpose()?.map(|value| {
+            let update = Stored {
+                snapshot_epoch: value.snapshot_epoch,
+                leader_epoch: value.leader_epoch,
+                start_offset: value.start_offset,
+                delivery_complete_count: value.delivery_complete_count,
+                state_batches: state_batches!(value.state_batches => StateBatch),
+                ..Stored::default()
+            };
+            Self::Update(key, update)
+        }))
+    }
+}

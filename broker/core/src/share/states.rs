@@ -1,0 +1,297 @@
+//! The share coordinator of one `__share_group_state` partition: the stored state of share partitions.
+//!
+//! - Initialize sets the state epoch, Read sets the leader epoch, Write sets neither. Older epochs are fenced.
+//! - The topic is not compacted. [`Snapshots`] writes every state anew; the log before that can then be deleted.
+//! - A late Write moves no start back and makes no finished record available. Kafka's `ShareCoordinatorShard` allows both.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
+
+use super::ranges::{Ranges, cut, inclusive, parts};
+use super::record::{ACKNOWLEDGED, state_batch};
+use super::{ShareKey, ShareRecord, Stored};
+use crate::config::topic::CLEANUP_POLICY;
+use crate::machine::{Machine, Outcome, Ticket, questions};
+use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
+
+/// Share partitions of one coordinator.
+const STATES_MAX: usize = 200_000;
+/// Ranges of one share partition: its snapshot must fit into a batch of a megabyte.
+pub(super) const RANGES_MAX: usize = 48_000;
+
+/// Everything a share coordinator can be asked.
+#[derive(Debug, Clone, PartialEq)]
+pub enum StateRequest {
+    /// About one share partition.
+    Step(StateStep),
+    /// About all.
+    Snapshots(Snapshots),
+    /// Topics are gone.
+    TopicsDeleted(Vec<TopicId>),
+}
+
+/// The answer to a [`StateRequest`].
+#[derive(Debug, Clone, PartialEq)]
+pub enum StateReply {
+    /// The state, for Read and Summary.
+    Step(Result<Stored, ErrorCode>),
+    /// Whether the work was needed and is done.
+    Done(bool),
+}
+
+/// An operation on a share partition.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StateStep(pub ShareKey, pub Operation);
+
+/// Write a snapshot of every state, if a log of so many records gets shorter by that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Snapshots(pub i64);
+
+/// See [`StateStep`]. An epoch of -1 is not checked.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Operation {
+    /// Begin anew with this state epoch, at this offset.
+    Initialize(i32, Offset),
+    /// Return the state to the leader of this epoch.
+    Read(LeaderEpoch),
+    /// Return the state without its ranges.
+    Summary,
+    /// Store a new start and changed ranges.
+    Write(Stored),
+    /// Remove the state.
+    Delete,
+}
+
+questions! {
+    ShareStates:
+    StateStep(it) => StateRequest::Step(it), StateReply::Step(answer) => answer, Result<Stored, ErrorCode>;
+    Snapshots(it) => StateRequest::Snapshots(it), StateReply::Done(answer) => answer, bool;
+}
+
+/// The state of one share partition.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct State {
+    /// Without ranges.
+    summary: Stored,
+    /// Delivery count and state.
+    ranges: Ranges<(i16, i8)>,
+    updates_since_snapshot: i32,
+}
+
+impl State {
+    fn merge(&mut self, update: &Stored) {
+        self.summary.start_offset = self.summary.start_offset.max(update.start_offset);
+        self.summary.leader_epoch = self.summary.leader_epoch.max(update.leader_epoch);
+        self.summary.delivery_complete_count = update.delivery_complete_count;
+        let progress = |(count, state): (i16, i8)| (state >= ACKNOWLEDGED, count, state);
+        for batch in &update.state_batches {
+            let new = (batch.delivery_count, batch.delivery_state);
+            for (part, old) in parts(&self.ranges, inclusive(batch.first_offset, batch.last_offset)) {
+                if old.map(progress) < Some(progress(new)) {
+                    self.ranges.insert(part, new);
+                }
+            }
+        }
+        cut(&mut self.ranges, self.summary.start_offset);
+    }
+
+    fn whole(&self) -> Stored {
+        let batches =
+            self.ranges.iter().map(|(offsets, (count, state))| state_batch(offsets, *state, *count));
+        Stored { state_batches: batches.collect(), ..self.summary }
+    }
+
+    fn snapshot(&self, key: &ShareKey, now: Timestamp) -> ShareRecord {
+        let snapshot_epoch = self.summary.snapshot_epoch.wrapping_add(1);
+        ShareRecord::Snapshot(
+            key.clone(),
+            Some(Stored { snapshot_epoch, write_timestamp: now.0, ..self.whole() }),
+        )
+    }
+
+    fn check(&self, leader_epoch: i32, state_epoch: i32) -> Result<(), ErrorCode> {
+        let is_older = |given: i32, known: i32| given != -1 && given < known;
+        match () {
+            () if is_older(leader_epoch, self.summary.leader_epoch) => Err(ErrorCode::FencedLeaderEpoch),
+            () if is_older(state_epoch, self.summary.state_epoch) => Err(ErrorCode::FencedStateEpoch),
+            () => Ok(()),
+        }
+    }
+}
+
+/// See the file.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ShareStates {
+    updates_per_snapshot: i32,
+    image: Arc<MetadataImage>,
+    states: BTreeMap<ShareKey, State>,
+}
+
+impl ShareStates {
+    /// A coordinator of nothing; `replay` fills it.
+    pub fn new(updates_per_snapshot: i32) -> Self {
+        Self { updates_per_snapshot, image: Arc::default(), states: BTreeMap::new() }
+    }
+
+    /// Takes in the metadata. To be called before each step.
+    pub fn set_image(&mut self, image: Arc<MetadataImage>) {
+        self.image = image;
+    }
+
+    fn exists(&self, ShareKey { partition: (topic, index), .. }: &ShareKey) -> bool {
+        self.image.topic_by_id(*topic).is_some_and(|topic| topic.partition(*index).is_some())
+    }
+
+    fn step(
+        &self,
+        now: Timestamp,
+        step: StateStep,
+        records: &mut Vec<ShareRecord>,
+    ) -> Result<Stored, ErrorCode> {
+        let StateStep(key, operation) = step;
+        if key.partition.1.0 < 0 || key.group.is_empty() || i16::try_from(key.group.len()).is_err() {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let nothing = Stored { start_offset: Offset::NONE.0, ..Stored::default() };
+        match (operation, self.states.get(&key)) {
+            (Operation::Read(_) | Operation::Write(_), None) => return Err(ErrorCode::InvalidRequest),
+            _ if !self.exists(&key) => return Err(ErrorCode::UnknownTopicOrPartition),
+            (Operation::Summary, state) => return Ok(state.map_or(nothing, |state| state.summary.clone())),
+            (Operation::Delete, state) => records.extend(state.map(|_| ShareRecord::Snapshot(key, None))),
+            (Operation::Initialize(..), None) if self.states.len() >= STATES_MAX => {
+                return Err(ErrorCode::GroupMaxSizeReached);
+            }
+            (Operation::Initialize(state_epoch, start), state) => {
+                state.map_or(Ok(()), |state| state.check(-1, state_epoch))?;
+                let first = Stored {
+                    snapshot_epoch: state.map_or(0, |state| state.summary.snapshot_epoch.wrapping_add(1)),
+                    state_epoch,
+                    leader_epoch: 0,
+                    start_offset: start.0.max(-1),
+                    delivery_complete_count: if start.0 < 0 { -1 } else { 0 },
+                    create_timestamp: now.0,
+                    write_timestamp: now.0,
+                    state_batches: Vec::new(),
+                };
+                records.push(ShareRecord::Snapshot(key, Some(first)));
+            }
+            (Operation::Read(LeaderEpoch(leader_epoch)), Some(state)) => {
+                state.check(leader_epoch, -1)?;
+                if leader_epoch > state.summary.leader_epoch {
+                    records.push(self.update(
+                        now,
+                        key,
+                        state,
+                        Stored { leader_epoch, ..state.summary.clone() },
+                    )?);
+                }
+                return Ok(state.whole());
+            }
+            (Operation::Write(write), Some(state)) => {
+                state.check(write.leader_epoch, write.state_epoch)?;
+                let Stored { snapshot_epoch, leader_epoch, start_offset, .. } = state.summary;
+                let start_offset = start_offset.max(write.start_offset);
+                records.push(self.update(
+                    now,
+                    key,
+                    state,
+                    Stored { snapshot_epoch, leader_epoch, start_offset, ..write },
+                )?);
+            }
+        }
+        Ok(nothing)
+    }
+
+    fn update(
+        &self,
+        now: Timestamp,
+        key: ShareKey,
+        state: &State,
+        update: Stored,
+    ) -> Result<ShareRecord, ErrorCode> {
+        let fits = 2 * (state.ranges.len() + update.state_batches.len()) <= RANGES_MAX;
+        if fits && state.updates_since_snapshot < self.updates_per_snapshot && !self.is_compacted() {
+            return Ok(ShareRecord::Update(key, update));
+        }
+        let mut state = state.clone();
+        state.merge(&update);
+        if state.ranges.len() <= RANGES_MAX {
+            Ok(state.snapshot(&key, now))
+        } else {
+            Err(ErrorCode::InvalidRequest)
+        }
+    }
+
+    /// Version 0.1 created the topic with compaction, which would remove updates that are needed.
+    fn is_compacted(&self) -> bool {
+        let topic = ConfigResource::new(ResourceType::Topic, topic_name::SHARE_GROUP_STATE);
+        let policy = self.image.config(&topic).and_then(|values| values.get(CLEANUP_POLICY.name));
+        policy.is_some_and(|policy| policy.contains("compact"))
+    }
+}
+
+impl Machine for ShareStates {
+    type Request = StateRequest;
+    type Record = ShareRecord;
+    type Reply = StateReply;
+    type Effect = Infallible;
+
+    fn handle(
+        &mut self,
+        now: Timestamp,
+        ticket: Ticket,
+        request: StateRequest,
+    ) -> Outcome<ShareRecord, StateReply> {
+        let mut records = Vec::new();
+        let tombstone = |key: &ShareKey| ShareRecord::Snapshot(key.clone(), None);
+        let reply =
+            match request {
+                StateRequest::Step(step) => StateReply::Step(self.step(now, step, &mut records)),
+                StateRequest::Snapshots(Snapshots(count)) => {
+                    let is_shorter = usize::try_from(count).is_ok_and(|count| count > self.states.len());
+                    let states = self.states.iter().filter(|_| is_shorter);
+                    records.extend(states.map(|(key, it)| {
+                        if self.exists(key) { it.snapshot(key, now) } else { tombstone(key) }
+                    }));
+                    StateReply::Done(is_shorter)
+                }
+                StateRequest::TopicsDeleted(topics) => {
+                    records.extend(
+                        self.states.keys().filter(|key| topics.contains(&key.partition.0)).map(tombstone),
+                    );
+                    StateReply::Done(true)
+                }
+            };
+        Outcome { records, ..Outcome::reply(ticket, reply) }
+    }
+
+    fn replay(&mut self, record: &ShareRecord) {
+        match record {
+            ShareRecord::Snapshot(key, None) => drop(self.states.remove(key)),
+            ShareRecord::Snapshot(key, Some(stored)) => {
+                let mut state =
+                    State { summary: Stored { state_batches: Vec::new(), ..*stored }, ..State::default() };
+                state.merge(stored);
+                self.states.insert(key.clone(), state);
+            }
+            // Without a state its snapshot was deleted with the start of the log, and a later snapshot follows.
+            ShareRecord::Update(key, update) => {
+                if let Some(state) = self.states.get_mut(key) {
+                    state.merge(update);
+                    state.updates_since_snapshot = state.updates_since_snapshot.saturating_add(1);
+                }
+            }
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn on_deadline(&mut self, _now: Timestamp) -> Outcome<ShareRecord, StateReply> {
+        Outcome::default()
+    }
+}

@@ -1,0 +1,180 @@
+//! A share partition with its coordinator. `tests/broker/modern_groups` compares the answers with Kafka's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
+use proptest::prelude::*;
+
+use super::*;
+use crate::machine::{Machine, Question, Ticket};
+use crate::metadata::MetadataImage;
+
+const SETTINGS: ShareSettings = ShareSettings {
+    lock_ms: 100,
+    deliveries_max: 5,
+    in_flight_max: 24,
+    may_renew: true,
+    reads_committed: false,
+    reset: OffsetReset::Latest,
+};
+const TOPIC: Uuid = Uuid::from_u128(7);
+
+/// A leader, its coordinator and that one's log.
+struct World {
+    leader: SharePartition,
+    leader_epoch: i32,
+    coordinator: ShareStates,
+    log: Vec<ShareRecord>,
+    now: Timestamp,
+}
+
+fn coordinator() -> ShareStates {
+    let (mut image, mut coordinator) = (MetadataImage::default(), ShareStates::new(3));
+    image.replay(Offset(0), &TopicRecord { name: "jobs".into(), topic_id: TOPIC }.into()).unwrap();
+    image
+        .replay(Offset(1), &PartitionRecord { topic_id: TOPIC, partition_id: 0, ..Default::default() }.into())
+        .unwrap();
+    coordinator.set_image(Arc::new(image));
+    coordinator
+}
+
+/// Batches of eight offsets. Compaction has removed the third, and the fifth was aborted.
+fn batches() -> Vec<BatchSpan> {
+    [0, 1, 3, 4, 5, 6].map(|at| BatchSpan { offsets: at * 8..at * 8 + 8, is_deliverable: at != 4 }).into()
+}
+
+impl World {
+    fn new() -> Self {
+        let leader = SharePartition::new(&Stored::default(), SETTINGS);
+        let mut world =
+            Self { leader, leader_epoch: 0, coordinator: coordinator(), log: Vec::new(), now: Timestamp(0) };
+        world.step(Operation::Initialize(0, Offset::ZERO)).unwrap();
+        world
+    }
+
+    fn ask<Q: Question<ShareStates>>(&mut self, question: Q) -> Q::Answer {
+        let mut outcome = self.coordinator.handle(self.now, Ticket(0), question.into_request());
+        outcome.records.iter().for_each(|record| self.coordinator.replay(record));
+        self.log.extend(outcome.records);
+        Q::answer(outcome.replies.remove(0).1).unwrap()
+    }
+
+    fn step(&mut self, operation: Operation) -> Result<Stored, ErrorCode> {
+        self.ask(StateStep(ShareKey::new("workers", (TopicId(TOPIC), PartitionIndex(0))), operation))
+    }
+
+    fn store(&mut self) -> Stored {
+        let update = Stored { leader_epoch: self.leader_epoch, ..self.leader.take_changes() };
+        self.step(Operation::Write(update.clone())).unwrap();
+        update
+    }
+
+    /// Another coordinator and another leader.
+    fn fail_over(&mut self) {
+        let mut rebuilt = coordinator();
+        for (key, value) in self.log.iter().map(ShareRecord::encode) {
+            rebuilt.replay(&ShareRecord::decode(key, value).unwrap().unwrap());
+        }
+        assert_eq!(rebuilt, self.coordinator);
+        self.leader_epoch += 1;
+        self.leader = SharePartition::new(
+            &self.step(Operation::Read(LeaderEpoch(self.leader_epoch))).unwrap(),
+            SETTINGS,
+        );
+    }
+
+    fn acquire(&mut self, member: &str, records_max: i64) -> Vec<(i64, i16)> {
+        let demand =
+            Demand { member: member.into(), records_max, is_exact: records_max % 2 == 1, batch_size: 100 };
+        let acquired = self.leader.acquire(self.now, &demand, &batches()).into_iter();
+        acquired
+            .flat_map(|it| (it.first_offset..=it.last_offset).map(move |offset| (offset, it.delivery_count)))
+            .collect()
+    }
+
+    fn acknowledge(&mut self, member: &str, offsets: Range<i64>, kind: i8) -> Result<(), ErrorCode> {
+        let batch = Acknowledgement {
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+            acknowledge_types: vec![kind],
+        };
+        self.leader.acknowledge(self.now, &member.into(), &[batch], true)
+    }
+}
+
+#[test]
+fn lock_ends_unless_it_is_renewed() {
+    let mut world = World::new();
+    world.acquire("a", 3);
+    world.now = Timestamp(60);
+    world.acknowledge("a", 1..2, 4).unwrap();
+    assert_eq!(world.leader.expire(Timestamp(100)), Some(Timestamp(160)));
+    assert_eq!(world.leader.tally(), Tally { held: 1, released: 2, given_up: 0 });
+    assert_eq!(world.acknowledge("a", 1..3, 1), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(world.acquire("b", 3), [(0, 2), (2, 2), (3, 1)]);
+}
+
+#[test]
+fn unfinished_record_limits_the_records_in_flight() {
+    let mut world = World::new();
+    assert_eq!(world.acquire("a", 100).len(), 16);
+    world.acknowledge("a", 1..16, 1).unwrap();
+    assert_eq!(world.leader.next_available(), None);
+    world.leader.skip_to(Offset(1));
+    assert_eq!(world.leader.next_available(), Some(Offset(24)));
+}
+
+#[test]
+fn late_write_undoes_nothing() {
+    let mut world = World::new();
+    world.acquire("a", 3);
+    world.leader.release(&"a".into());
+    let late = world.store();
+    world.acquire("a", 3);
+    [0..1, 2..3].into_iter().for_each(|offsets| world.acknowledge("a", offsets, 1).unwrap());
+    world.store();
+    world.step(Operation::Write(late.clone())).unwrap();
+    world.fail_over();
+    assert_eq!(world.step(Operation::Write(late)), Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(world.acquire("a", 3), [(1, 2), (3, 1), (4, 1)]);
+}
+
+proptest! {
+    #[test]
+    fn record_has_one_holder_and_is_delivered_until_it_is_finished(steps in prop::collection::vec((0..12i8, 0..2usize, 1..12i64), 0..150)) {
+        let (mut world, mut held, mut finished) = (World::new(), BTreeMap::new(), BTreeSet::new());
+        let draining = [(0, 0, 1), (9, 0, 1), (1, 0, 99)].into_iter().cycle().take(3 * 60);
+        for (step, member, count) in steps.into_iter().chain(draining) {
+            let member = ["a", "b"][member];
+            match step {
+                0 => {
+                    world.leader.expire(Timestamp(100));
+                    finished.extend(std::mem::take(&mut held).into_iter().filter(|(_, (_, count))| *count == 5).map(|it| it.0));
+                }
+                1..=3 => for (offset, (_, deliveries)) in held.extract_if(.., |_, it| it.0 == member).take(count.try_into().unwrap()) {
+                    prop_assert_eq!(world.acknowledge(member, offset..offset + 1, step), Ok(()));
+                    finished.extend((step != 2 || deliveries == 5).then_some(offset));
+                },
+                4 => {
+                    world.fail_over();
+                    held.clear();
+                }
+                5 => {
+                    let before = world.log.len();
+                    if world.ask(Snapshots(before.try_into().unwrap())) {
+                        world.log.drain(..before);
+                    }
+                }
+                _ => for (offset, deliveries) in world.acquire(member, count) {
+                    prop_assert!(!finished.contains(&offset) && held.insert(offset, (member, deliveries)).is_none());
+                },
+            }
+            world.store();
+        }
+        prop_assert!(batches().into_iter().filter(|it| it.is_deliverable).flat_map(|it| it.offsets).eq(finished));
+        prop_assert_eq!(world.step(Operation::Summary).unwrap().start_offset, 56);
+    }
+}

@@ -1,0 +1,239 @@
+//! `kafka-share-groups`: lists, describes and deletes share groups, and sets their start offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+
+use milena_client::ClientError;
+use milena_client::admin::{GroupDescription, OffsetSpec};
+use milena_protocol::ErrorCode;
+
+use super::describe::{assignment, shown};
+use super::{ACTIONS, check, cluster, described, partitions, print_deleted, reported, reset};
+use crate::connect::Cluster;
+use crate::failure::Failure;
+use crate::options::Options;
+use crate::{Out, java};
+
+const ABOUT: &str = "List, describe and delete share groups, or reset their offsets.";
+/// The options of `kafka-consumer-groups` that this tool lacks.
+const WITHOUT: [&str; 8] =
+    ["validate-regex", "type", "export", "to-current", "to-offset", "shift-by", "by-duration", "from-file"];
+/// The columns of `--verbose`.
+const VERBOSE: [&str; 4] = ["LEADER-EPOCH", "MEMBER-EPOCH", "GROUP-EPOCH", "ASSIGNMENT-EPOCH"];
+
+pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
+    let specs: Vec<_> = super::SPECS.iter().copied().filter(|spec| !WITHOUT.contains(&spec.0)).collect();
+    let options = Options::parse(arguments, ABOUT, &specs)?;
+    let action =
+        options.one_of(&Vec::from_iter(ACTIONS.into_iter().filter(|action| !WITHOUT.contains(action))))?;
+    let cluster = cluster(&options, "kafka-share-groups")?;
+    check(&options, action)?;
+    let done = match action {
+        "list" => list(&options, &cluster, out).await,
+        "describe" => describe(&options, &cluster, out).await,
+        "delete" => delete(&options, &cluster, out).await,
+        "reset-offsets" => reset_offsets(&options, &cluster, out).await,
+        _ => delete_offsets(&options, &cluster, out).await,
+    };
+    reported("share", done, out)
+}
+
+/// Each column has a title and a least width.
+fn table<const N: usize>(
+    options: &Options,
+    columns: [(&str, usize); N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let rows: Vec<_> = std::iter::once(columns.map(|(title, _)| title.to_owned())).chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|at| {
+        rows.iter().map(|row| row[at].chars().count()).fold(columns[at].1, usize::max)
+    });
+    let line = |row: &[String; N]| {
+        let padded = (0..N - 1).filter(|at| options.has("verbose") || !VERBOSE.contains(&columns[*at].0));
+        padded.map(|at| format!("{:<1$} ", row[at], widths[at])).collect::<String>() + &row[N - 1] + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+/// The state of each share group.
+async fn states(cluster: &Cluster) -> Result<BTreeMap<String, String>, Failure> {
+    let groups = cluster.ask(async || cluster.admin.list_groups().await).await.map_err(described)?;
+    Ok(groups
+        .into_iter()
+        .filter(|it| it.kind.eq_ignore_ascii_case("share"))
+        .map(|it| (it.id, it.state))
+        .collect())
+}
+
+async fn wanted(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, Failure> {
+    match options.has("all-groups") {
+        true => Ok(states(cluster).await?.into_keys().collect()),
+        false => Ok(options.values("group").map(ToOwned::to_owned).collect()),
+    }
+}
+
+async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    let given = options.value("state").unwrap_or_default();
+    let wanted: Vec<_> = given.split_terminator(',').map(|state| state.trim().to_lowercase()).collect();
+    if !wanted.iter().all(|state| ["stable", "empty", "dead"].contains(&&**state)) {
+        return Err(Failure::Usage(format!(
+            "Invalid state list '{given}'. Valid states are: Stable, Empty, Dead"
+        )));
+    }
+    let mut groups = states(cluster).await?;
+    if !options.has("state") {
+        return Ok(groups.keys().try_for_each(|group| writeln!(out, "{group}"))?);
+    }
+    groups.retain(|_, state| wanted.is_empty() || wanted.contains(&state.to_lowercase()));
+    Ok(write!(out, "{}", table(options, [("GROUP", 15), ("STATE", 0)], groups.into_iter().map(Into::into)))?)
+}
+
+async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    for id in wanted(options, cluster).await? {
+        let group =
+            cluster.ask(async || cluster.admin.describe_share_group(&id).await).await.map_err(described)?;
+        if group.members.is_empty() {
+            eprintln!("\nShare group '{id}' has no active members.");
+        }
+        let text = match () {
+            () if options.has("members") && group.members.is_empty() => continue,
+            () if options.has("members") => members(options, &id, group),
+            () if options.has("state") => state(options, id, group),
+            () => offsets(options, cluster, &id).await?,
+        };
+        write!(out, "\n{text}")?;
+    }
+    Ok(())
+}
+
+fn members(options: &Options, id: &str, mut group: GroupDescription) -> String {
+    let columns = [
+        ("GROUP", 15),
+        ("CONSUMER-ID", 15),
+        ("HOST", 15),
+        ("CLIENT-ID", 15),
+        ("#PARTITIONS", 12),
+        ("MEMBER-EPOCH", 13),
+        ("ASSIGNMENT", 0),
+    ];
+    group.members.sort_by(|one, other| one.id.cmp(&other.id));
+    let rows = group.members.into_iter().map(|it| {
+        let assigned = if it.partitions.is_empty() { String::new() } else { assignment(&it.partitions) };
+        [
+            id.to_owned(),
+            it.id,
+            it.host,
+            it.client_id,
+            it.partitions.len().to_string(),
+            shown(it.epoch),
+            assigned,
+        ]
+    });
+    table(options, columns, rows)
+}
+
+fn state(options: &Options, id: String, group: GroupDescription) -> String {
+    let columns = [
+        ("GROUP", 15),
+        ("COORDINATOR (ID)", 25),
+        ("STATE", 15),
+        ("GROUP-EPOCH", 12),
+        ("ASSIGNMENT-EPOCH", 17),
+        ("#MEMBERS", 0),
+    ];
+    let GroupDescription { coordinator: broker, state, epochs, members, .. } = group;
+    let coordinator = format!("{}:{}  ({})", broker.host, broker.port, broker.id);
+    let (epoch, target) = (shown(epochs.map(|it| it.group)), shown(epochs.map(|it| it.target)));
+    table(options, columns, [[id, coordinator, state, epoch, target, members.len().to_string()]])
+}
+
+async fn offsets(options: &Options, cluster: &Cluster, id: &str) -> Result<String, Failure> {
+    let starts =
+        cluster.ask(async || cluster.admin.share_group_offsets(id).await).await.map_err(described)?;
+    if starts.is_empty() {
+        return Ok(format!("Share group '{id}' has no offset information.\n"));
+    }
+    let columns = [
+        ("GROUP", 15),
+        ("TOPIC", 15),
+        ("PARTITION", 10),
+        ("LEADER-EPOCH", 13),
+        ("START-OFFSET", 13),
+        ("LAG", 0),
+    ];
+    let rows = starts.into_iter().map(|((topic, index), at)| {
+        let start = shown(Some(at.offset.0).filter(|start| *start >= 0));
+        [id.to_owned(), topic, index.to_string(), shown(at.leader_epoch), start, shown(at.unfinished)]
+    });
+    Ok(table(options, columns, rows))
+}
+
+async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    let (states, mut results) = (states(cluster).await?, Vec::new());
+    for group in wanted(options, cluster).await? {
+        let result = match states.get(&group).map(String::as_str) {
+            None => Err(format!("java.lang.IllegalArgumentException: Group '{group}' is not a share group.")),
+            Some("Empty") => cluster
+                .ask(async || cluster.admin.delete_group(&group).await)
+                .await
+                .map_err(|it| java::cause(&it)),
+            Some(_) => Err(format!(
+                "org.apache.kafka.common.errors.GroupNotEmptyException: Share group '{group}' is not EMPTY."
+            )),
+        };
+        results.push((group, result));
+    }
+    print_deleted("share", results, out)
+}
+
+async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    let (group, admin) = (options.required("group")?, &cluster.admin);
+    let mode = options.one_of(&["execute", "dry-run"])?;
+    let scope = options.one_of(&["topic", "all-topics"])?;
+    let target = options.one_of(&["to-earliest", "to-latest", "to-datetime"])?;
+    match cluster.ask(async || admin.describe_share_group(group).await).await {
+        Ok(found) if found.members.is_empty() => {}
+        Ok(_) => return Err(Failure::Usage(format!("Share group '{group}' is not empty."))),
+        Err(ClientError::Refused(refused)) if refused.code == ErrorCode::GroupIdNotFound => {}
+        Err(error) => return Err(described(error)),
+    }
+    let partitions = match scope {
+        "topic" => partitions(options, cluster).await?,
+        _ => cluster
+            .ask(async || admin.share_group_offsets(group).await)
+            .await
+            .map_err(described)?
+            .into_keys()
+            .collect(),
+    };
+    let offsets = match target {
+        "to-earliest" => reset::at(cluster, &partitions, OffsetSpec::Earliest).await?,
+        "to-latest" => reset::at(cluster, &partitions, OffsetSpec::Latest).await?,
+        _ => reset::at_time(cluster, &partitions, reset::time(options, target)?, out).await?,
+    };
+    if mode == "execute" {
+        cluster
+            .ask(async || admin.alter_share_group_offsets(group, &offsets).await)
+            .await?
+            .into_values()
+            .try_for_each(|it| it)?;
+    }
+    reset::print(&[(group, offsets)].into(), out)
+}
+
+async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    let (group, topics) = (options.required("group")?, Vec::from_iter(options.values("topic")));
+    let results =
+        match cluster.ask(async || cluster.admin.delete_share_group_offsets(group, &topics).await).await {
+            Err(ClientError::Refused(refused)) => {
+                writeln!(out, "\nError: {}", java::message(&refused))?;
+                topics.iter().map(|topic| ((*topic).to_owned(), Err(refused.clone()))).collect()
+            }
+            results => results.map_err(described)?,
+        };
+    let rows = results.into_iter().map(|(topic, result)| match result {
+        Ok(()) => [topic, "Successful".to_owned()],
+        Err(refused) => [topic, format!("Error: {}", java::message(&refused))],
+    });
+    Ok(write!(out, "\n{}", table(options, [("TOPIC", 15), ("STATUS", 0)], rows))?)
+}
