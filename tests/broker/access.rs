@@ -15,6 +15,7 @@ use milena_tests::{Flavor, TestBroker, transactional, within};
 use crate::PATIENCE;
 
 mod calls;
+mod modern_groups;
 
 /// Kafka's numbers of resources and operations.
 const TOPIC: i8 = 2;

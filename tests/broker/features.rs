@@ -8,6 +8,7 @@ use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsReque
 use milena_protocol::messages::update_features::{
     FeatureUpdateKey, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use milena_protocol::{ErrorCode, Request};
 use milena_tests::{Flavor, TestBroker, eventually, frame, java};
 
@@ -104,9 +105,29 @@ fn the_feature_tool_of_apache_kafka_describes_and_upgrades() {
     let upgraded = tool(&["upgrade", "--feature", "metadata.version=30"]).unwrap();
     assert!(upgraded.contains("metadata.version was upgraded to 30."), "{upgraded}");
     if broker.flavor() == Flavor::Milena {
-        let refused = tool(&["upgrade", "--feature", "group.version=1"]).unwrap_err();
+        let refused = tool(&["upgrade", "--feature", "streams.version=1"]).unwrap_err();
         let refused = format!("{refused:#}");
         assert!(refused.contains("does not support this feature."), "{refused}");
+    }
+}
+
+#[test]
+fn consumer_groups_and_share_groups_need_their_features() {
+    let broker = TestBroker::start().unwrap();
+    let mut stream = frame::connect(&broker.bootstrap()).unwrap();
+    for (level, kind) in [(0, SAFE_DOWNGRADE), (1, UPGRADE)] {
+        update(&mut stream, 2, &[("group.version", level, kind), ("share.version", level, kind)], false);
+        eventually("heartbeats that follow the level", PATIENCE, || {
+            let consumer = call(&mut stream, 1, &ConsumerGroupHeartbeatRequest::default());
+            let share = call(
+                &mut stream,
+                1,
+                &ShareGroupHeartbeatRequest { member_id: "a".into(), ..Default::default() },
+            );
+            let are_off = [consumer.error_code, share.error_code]
+                .map(|code| code == ErrorCode::UnsupportedVersion.code());
+            (are_off == [level == 0; 2]).then_some(())
+        });
     }
 }
 

@@ -33,8 +33,14 @@ use crate::PATIENCE;
 
 const TOPIC: &str = "rides";
 /// Features that are served here.
-const BUILT: [&str; 4] =
-    ["eligible.leader.replicas.version", "kraft.version", "metadata.version", "transaction.version"];
+const BUILT: [&str; 6] = [
+    "eligible.leader.replicas.version",
+    "group.version",
+    "kraft.version",
+    "metadata.version",
+    "share.version",
+    "transaction.version",
+];
 const TRANSACTION: &str = "copier";
 /// A member of every group that has members.
 const MEMBER: &str = "bWVtYmVyLW9mLWFsbC1ncm91cHM";
@@ -360,7 +366,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     let levels = client.finalized();
     let kept = levels.iter().filter(|(name, _)| !BUILT.contains(&&**name));
     let kept: Vec<_> = kept.cloned().collect();
-    assert!(kept.contains(&("group.version".to_owned(), 1)), "{kept:?}");
+    assert!(kept.contains(&("streams.version".to_owned(), 1)), "{kept:?}");
     for (group, offset) in [("left", 3), ("turned", 5)] {
         let epoch = client.consume(group, 0);
         client.commit(group, Some(epoch), offset);
@@ -394,9 +400,8 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     let served: Vec<_> = client.finalized().into_iter().map(|(name, _)| name).collect();
     assert_eq!(served, BUILT);
     assert_eq!(client.view(), theirs);
-    for group in ["there", "shared"] {
-        assert_eq!(client.join(group), ErrorCode::InconsistentGroupProtocol, "{group}");
-    }
+    assert_eq!(client.consume("there", there), there);
+    assert_eq!(client.join("shared"), ErrorCode::InconsistentGroupProtocol);
     assert_eq!(client.join("turned"), ErrorCode::MemberIdRequired);
     client.commit("turned", None, 6);
     client.commit("left", None, 9);

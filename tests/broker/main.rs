@@ -24,6 +24,7 @@ mod hostile;
 mod logins;
 mod machine;
 mod metrics;
+mod modern_groups;
 mod names;
 mod never_reads;
 mod pitfalls;

@@ -10,6 +10,7 @@ mod failing;
 mod leaders;
 mod life;
 mod logins;
+mod members;
 mod mixed;
 mod moves;
 mod pipelined;

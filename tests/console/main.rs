@@ -4,6 +4,7 @@
 
 mod browser;
 mod cluster;
+mod groups;
 mod records;
 mod rights;
 mod stage;

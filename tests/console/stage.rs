@@ -137,6 +137,8 @@ fn prepare(brokers: usize) -> TestCluster {
         ("offsets.topic.replication.factor", &*replicas),
         ("transaction.state.log.replication.factor", "1"),
         ("transaction.state.log.min.isr", "1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),
     ];
     TestCluster::prepare(&vec![(Role::Combined, Flavor::Milena); brokers], &settings).unwrap()

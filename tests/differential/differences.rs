@@ -112,8 +112,6 @@ fn closing(text: &str) -> usize {
 type Difference = (&'static str, fn(&Exchange) -> bool);
 
 const UNBUILT_FEATURES: &[&str] = &[
-    "group.version",
-    "share.version",
     "streams.version",
     // Only the level of Kafka 4.3.
     "metadata.version",

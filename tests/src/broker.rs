@@ -26,7 +26,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 /// The cluster id of every test.
 const CLUSTER_ID: &str = "bWlsZW5hLXRlc3RzLTAwMA";
 /// Features that are not built here: neither broker has them, so that their answers can be compared.
-pub(crate) const WITHOUT: &[&str] = &["group", "share", "streams"];
+pub(crate) const WITHOUT: &[&str] = &["streams"];
 /// The property of Java with the addresses of identity providers that its programs may ask.
 pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 /// Settings of every test's broker.
@@ -39,6 +39,9 @@ const SETTINGS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "5"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 

@@ -6,9 +6,9 @@ use std::path::Path;
 use super::{assert_none, read};
 
 /// What the broker of one node must show.
-const TESTED: [u32; 41] = [
+const TESTED: [u32; 42] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30,
-    31, 32, 33, 35, 36, 37, 38, 39, 40, 42, 43, 45, 46,
+    31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 42, 43, 45, 46,
 ];
 
 /// Number, file and function of each test in the table.

@@ -7,8 +7,9 @@ use milena_client::{
     Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Options, Position, Producer,
     ProducerOptions, ProducerRecord, Reset, Subscription,
 };
+use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::{Flavor, TestBroker};
+use milena_tests::{Flavor, TestBroker, frame};
 use tokio::task::JoinHandle;
 
 use crate::calls;
@@ -123,6 +124,45 @@ fn groups_with_members_are_described_alike() {
     let counts: Vec<usize> = members.into_iter().map(|member| runtime.block_on(member).unwrap()).collect();
     // Who joins first may have read everything before the other one came.
     assert_eq!([counts[..2].iter().sum::<usize>(), counts[2..].iter().sum()], [30, 30]);
+}
+
+/// A consumer group in the middle of a rebalance, and a share group.
+#[test]
+fn epochs_and_targets_are_described_alike() {
+    let settings = [("num.partitions", "3"), ("group.consumer.assignment.interval.ms", "0")];
+    let broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
+    let (mut kafka, mut milena) = (Kafka::start(&broker), Ours::new(&broker, &broker.data()));
+    milena.run(&calls::one("kafka-topics --bootstrap-server {b} --create --topic shared"));
+    kafka.run(&calls::one("kafka-share-groups --bootstrap-server {b} --reset-offsets --group workers --topic shared --to-earliest --execute"));
+    let (mut stream, names) = (frame::connect(&broker.bootstrap()).unwrap(), || Some(vec![TOPIC.into()]));
+    for member in ["a", "b"] {
+        let consumer = ConsumerGroupHeartbeatRequest {
+            group_id: "readers".into(),
+            member_id: member.into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: names(),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let (group_id, member_id) = ("workers".into(), member.into());
+        let share = ShareGroupHeartbeatRequest {
+            group_id,
+            member_id,
+            subscribed_topic_names: names(),
+            ..Default::default()
+        };
+        assert_eq!(frame::exchange(&mut stream, 1, &consumer).unwrap().error_code, 0);
+        assert_eq!(frame::exchange(&mut stream, 1, &share).unwrap().error_code, 0);
+    }
+    let lines = CALLS
+        .into_iter()
+        .chain(["kafka-consumer-groups --bootstrap-server {b} --describe --group readers --state --verbose"]);
+    for line in lines
+        .flat_map(|line| [line.to_owned(), line.replace("consumer", "share").replace("readers", "workers")])
+    {
+        let call = calls::one(&line);
+        assert_eq!(sorted(&milena.run(&call).to_string()), sorted(&kafka.run(&call).to_string()), "{line}");
+    }
 }
 
 /// Members come in any order.

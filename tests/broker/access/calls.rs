@@ -6,7 +6,7 @@ use milena_protocol::{ProducerEpoch, ProducerId};
 use super::*;
 
 /// A request on a topic that is there, and the same on one that is not.
-fn on_topics<R: Request + Clone + Send + Sync + 'static>(
+pub(super) fn on_topics<R: Request + Clone + Send + Sync + 'static>(
     needs: impl Fn(&'static str) -> Vec<Need>,
     request: impl Fn(&'static str) -> R,
 ) -> Vec<Call>
@@ -62,6 +62,9 @@ pub(super) fn calls(there: Uuid) -> Vec<Call> {
     calls.extend(of_records(there));
     calls.extend(of_offsets(there));
     calls.extend(of_administration());
+    calls.extend(modern_groups::of_members(there));
+    calls.extend(modern_groups::of_share_offsets());
+    calls.extend(modern_groups::of_share_coordinators());
     calls.extend(of_nodes().into_iter().map(Call::at_controller));
     calls
 }
@@ -413,6 +416,6 @@ fn of_nodes() -> Vec<Call> {
     ]
 }
 
-fn cluster(operation: i8) -> [Need; 1] {
+pub(super) fn cluster(operation: i8) -> [Need; 1] {
     [(CLUSTER, operation, "kafka-cluster")]
 }

@@ -6,6 +6,8 @@
 //
 //	franz BOOTSTRAP SOURCE transactions TARGET
 //	franz BOOTSTRAP read transactions TOPIC...
+//	franz BOOTSTRAP TOPIC join classic|consumer|share
+//	franz BOOTSTRAP TOPIC measure-group classic|consumer|share MEMBERS PARTITIONS
 //	franz BOOTSTRAP TOPIC secured SETTINGS
 //	franz BOOTSTRAP SEED soak TOPIC:PARTITIONS[:keyed]...
 //	franz BOOTSTRAP TOPIC:PARTITIONS check FIRST PRODUCERS CONSUMERS RATE
@@ -57,6 +59,18 @@ func main() {
 	if os.Args[3] == "measure" {
 		numbers := parseNumbers(os.Args[5:])
 		measured(os.Args[1], os.Args[2], os.Args[4], numbers[0], numbers[1])
+		return
+	}
+	if os.Args[3] == "join" {
+		joined(os.Args[1], os.Args[2], os.Args[4])
+		return
+	}
+	if os.Args[3] == "measure-group" {
+		if numbers := parseNumbers(os.Args[5:]); os.Args[4] == "share" {
+			measureSharing(os.Args[1], os.Args[2], numbers[0], numbers[1])
+		} else {
+			measureRebalances(os.Args[1], os.Args[2], os.Args[4], numbers[0], numbers[1])
+		}
 		return
 	}
 	if os.Args[3] == "secured" {

@@ -11,6 +11,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 mod checks;
 mod clients;
 mod clock;
+mod consumers;
 mod counters;
 mod disk;
 mod faults;
@@ -22,6 +23,7 @@ mod node;
 mod one;
 mod scenario;
 mod shape;
+mod sharers;
 mod transactions;
 mod voters;
 

@@ -18,7 +18,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::Flaw;
 use crate::checks::{self, Checks};
 use crate::clients::{self, Client, Lane};
 use crate::counters::count;
@@ -29,6 +28,7 @@ use crate::node::{Node, OneThread};
 use crate::shape::Shape;
 use crate::transactions::{self, Ledger, Writer};
 use crate::voters::Registrar;
+use crate::{Flaw, consumers, sharers};
 
 const TOPIC: &str = "kept";
 /// For transactions.
@@ -80,7 +80,7 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>) -> History {
         seed,
         acks: if flaw == Some(Flaw::Acks) { 1 } else { -1 },
     };
-    if form(&client).await.is_none() {
+    if form(&client, shape.has_modern_groups).await.is_none() {
         history.violated("the cluster does not form".to_owned());
         return history;
     }
@@ -103,7 +103,7 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>) -> History {
 }
 
 /// Has the topics created that everything is about.
-async fn form(client: &Client) -> Option<()> {
+async fn form(client: &Client, has_share_group: bool) -> Option<()> {
     let (host, bootstrap) = (milena_world::add_host("founder"), client.bootstrap.clone());
     let created = task::spawn_on(host, async move {
         let options = Options {
@@ -112,6 +112,9 @@ async fn form(client: &Client) -> Option<()> {
             ..Options::default()
         };
         let admin = Admin::new(bootstrap, options);
+        if has_share_group {
+            sharers::configure(&admin).await;
+        }
         let names = [TOPIC, LEDGER].map(str::to_owned);
         let topic = |name: &String| NewTopic {
             name: name.clone(),
@@ -153,6 +156,17 @@ fn begin_clients(
             let host = milena_world::add_host(&format!("member-{number}"));
             let member = Member::new(client.clone(), number, places.to_vec());
             running.push(task::spawn_on(host, member.run()));
+        }
+    }
+    if shape.has_modern_groups {
+        let (owners, finished) = (consumers::Owners::default(), sharers::Finished::default());
+        for number in 0..consumers::MEMBERS {
+            let member = consumers::member(client.clone(), owners.clone(), number, places.to_vec());
+            running.push(task::spawn_on(milena_world::add_host(&format!("consumer-{number}")), member));
+        }
+        for number in 0..sharers::MEMBERS {
+            let member = sharers::member(client.clone(), finished.clone(), number, places.to_vec());
+            running.push(task::spawn_on(milena_world::add_host(&format!("sharer-{number}")), member));
         }
     }
     let host = milena_world::add_host("administrator");

@@ -14,6 +14,23 @@ use crate::disk::{self, DATA};
 
 /// The id of every cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
+/// Short times for consumer groups and share groups.
+const MODERN_GROUPS: [(&str, &str); 14] = [
+    ("group.consumer.session.timeout.ms", "3000"),
+    ("group.consumer.min.session.timeout.ms", "3000"),
+    ("group.consumer.heartbeat.interval.ms", "700"),
+    ("group.consumer.min.heartbeat.interval.ms", "700"),
+    ("group.share.session.timeout.ms", "3000"),
+    ("group.share.min.session.timeout.ms", "3000"),
+    ("group.share.heartbeat.interval.ms", "700"),
+    ("group.share.min.heartbeat.interval.ms", "700"),
+    ("group.share.record.lock.duration.ms", "2000"),
+    ("group.share.min.record.lock.duration.ms", "2000"),
+    ("group.share.delivery.count.limit", "10"),
+    ("share.coordinator.state.topic.num.partitions", "2"),
+    ("share.coordinator.state.topic.prune.interval.ms", "5000"),
+    ("share.coordinator.snapshot.update.records.per.snapshot", "7"),
+];
 /// Where clients find brokers, controllers find each other, and these do so too after some restarts.
 const CLIENTS: u16 = 9092;
 const CONTROLLERS: u16 = 9093;
@@ -35,6 +52,8 @@ pub(crate) struct Shape {
     pub(crate) is_joining: bool,
     /// Members of a group commit offsets.
     pub(crate) has_group: bool,
+    /// A consumer group and a share group read too.
+    pub(crate) has_modern_groups: bool,
     /// Writers have transactional ids.
     pub(crate) has_transactions: bool,
     /// Metadata snapshots are frequent, and what they cover is soon gone: who was away for a while fetches one.
@@ -72,12 +91,13 @@ impl Shape {
             forgets_votes,
             has_second_disk: random.one_in(2),
             has_transactions: random.one_in(2),
+            has_modern_groups: false,
         };
         // A vote that is forgotten shows soonest where the voters stay who they are, and lives are short.
         if forgets_votes {
             return Self { has_group: false, has_transactions: false, ..fixed };
         }
-        match random.below(6) {
+        let shape = match random.below(6) {
             0 | 1 => Self {
                 voters: if random.one_in(3) { 1 } else { voters },
                 controllers: nodes.min(5),
@@ -88,7 +108,8 @@ impl Shape {
             },
             2 => Self { is_static: true, is_changing: true, ..fixed },
             _ => fixed,
-        }
+        };
+        Self { has_modern_groups: flaw.is_none() && random.one_in(3), ..shape }
     }
 
     /// Where clients begin.
@@ -129,6 +150,7 @@ impl Shape {
             ("metadata.log.segment.ms", "20000".to_owned()),
             ("replica.high.watermark.checkpoint.interval.ms", "1000".to_owned()),
         ];
+        keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
         if self.is_restless || self.is_static {
             // Voters tell where they are after three of these.
             keys.push(("controller.quorum.fetch.timeout.ms", "500".to_owned()));

@@ -12,7 +12,7 @@ const SEARCH: &str = "400";
 /// Events that every seed has at least.
 const EVENTS_MIN: u64 = 5_000;
 /// What the share must have reached.
-const REACHED: [&str; 32] = [
+const REACHED: [&str; 36] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -28,6 +28,10 @@ const REACHED: [&str; 32] = [
     "generations joined",
     "offsets committed",
     "committed offsets read",
+    "partitions revoked",
+    "consumers fenced",
+    "shared records finished",
+    "shared records delivered again",
     "crashes of processes",
     "losses of power",
     "pauses",

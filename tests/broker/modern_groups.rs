@@ -1,0 +1,181 @@
+//! Consumer groups (KIP-848) and share groups (KIP-932): Apache Kafka and Milena get the same requests and must answer alike, and
+//! each goes on with the groups in the other's data directory.
+
+use std::cell::RefCell;
+use std::fmt::Debug;
+use std::net::TcpStream;
+
+use milena_protocol::messages::*;
+use milena_protocol::records::{BatchBuilder, NewRecord};
+use milena_protocol::{Request, Timestamp, Uuid};
+use milena_tests::{Flavor, TestBroker, eventually, frame};
+
+use crate::PATIENCE;
+
+mod consumer;
+mod share;
+
+const SETTINGS: [(&str, &str); 8] = [
+    ("broker.rack", "zone-ä"),
+    ("group.consumer.assignment.interval.ms", "0"),
+    ("group.consumer.assignors", "range,uniform"),
+    ("group.consumer.max.size", "3"),
+    ("group.share.assignment.interval.ms", "0"),
+    ("group.share.record.lock.duration.ms", "60000"),
+    ("share.coordinator.state.topic.prune.interval.ms", "1000"),
+    ("offsets.topic.num.partitions", "1"),
+];
+/// Each topic with its number of partitions.
+const TOPICS: [(&str, i32); 4] = [("four", 4), ("two", 2), ("jobs", 1), ("decided", 1)];
+/// Fields that may differ: words for people, and the interval, which is short while a member waits.
+const FREE: [&str; 2] = ["error_message: ", "heartbeat_interval_ms: "];
+
+/// A broker, and its answers so far.
+struct Stage {
+    broker: TestBroker,
+    stream: RefCell<TcpStream>,
+    ids: Vec<(String, Uuid)>,
+    transcript: RefCell<Vec<String>>,
+}
+
+impl Stage {
+    fn start(flavor: Flavor) -> Self {
+        let broker = TestBroker::start_with(flavor, &SETTINGS).unwrap();
+        let stream = frame::connect(&broker.bootstrap()).unwrap().into();
+        let mut stage = Self { broker, stream, ids: Vec::new(), transcript: RefCell::default() };
+        let topics = TOPICS.map(|(name, num_partitions)| create_topics::CreatableTopic {
+            name: name.into(),
+            num_partitions,
+            replication_factor: 1,
+            ..Default::default()
+        });
+        let created = stage.ask(&CreateTopicsRequest {
+            topics: topics.into(),
+            timeout_ms: 30_000,
+            validate_only: false,
+        });
+        stage.ids = created.topics.iter().map(|topic| (topic.name.to_string(), topic.topic_id)).collect();
+        stage.await_coordinator();
+        stage
+    }
+
+    fn await_coordinator(&self) {
+        eventually("the group coordinator", PATIENCE, || {
+            self.ask(&FindCoordinatorRequest { coordinator_keys: vec!["none".into()], ..Default::default() });
+            let groups = self
+                .ask(&ConsumerGroupDescribeRequest { group_ids: vec!["none".into()], ..Default::default() })
+                .groups;
+            (groups[0].error_code == milena_protocol::ErrorCode::GroupIdNotFound.code()).then_some(())
+        });
+    }
+
+    fn hand_to(&mut self, flavor: Flavor) {
+        self.broker.stop();
+        self.broker.restart_as(flavor).unwrap();
+        self.reconnect();
+        self.await_coordinator();
+    }
+
+    fn reconnect(&self) {
+        self.stream.replace(frame::connect(&self.broker.bootstrap()).unwrap());
+    }
+
+    fn id(&self, topic: &str) -> Uuid {
+        self.ids.iter().find(|(name, _)| name == topic).map_or(Uuid::max(), |(_, id)| *id)
+    }
+
+    fn ask<R: Request>(&self, request: &R) -> R::Response {
+        self.ask_at(*R::VERSIONS.end(), request)
+    }
+
+    fn ask_at<R: Request>(&self, version: i16, request: &R) -> R::Response {
+        frame::exchange(&mut self.stream.borrow_mut(), version, request).unwrap()
+    }
+
+    /// Adds an answer to the transcript, with the place of the call.
+    #[track_caller]
+    fn note(&self, answer: impl Debug) {
+        let text = format!("{answer:#?}");
+        let (mut lines, mut kept) = (text.lines().map(str::trim), std::panic::Location::caller().to_string());
+        while let Some(line) = lines.next() {
+            match FREE.iter().any(|field| line.contains(field)) {
+                true if line.ends_with('(') => drop(lines.nth(1)),
+                true => {}
+                false => kept.extend([" ", line]),
+            }
+        }
+        self.transcript
+            .borrow_mut()
+            .push(self.ids.iter().fold(kept, |text, (name, id)| text.replace(&id.to_string(), name)));
+    }
+
+    #[track_caller]
+    fn show<R: Request<Response: Debug>>(&self, request: &R) {
+        self.note(self.ask(request));
+    }
+
+    /// The type and the state of a group.
+    #[track_caller]
+    fn list(&self, group: &str) {
+        self.note(
+            self.ask(&ListGroupsRequest::default()).groups.iter().find(|listed| listed.group_id == group),
+        );
+    }
+
+    #[track_caller]
+    fn delete(&self, group: &str) {
+        self.show(&DeleteGroupsRequest { groups_names: vec![group.into()] });
+    }
+
+    /// Appends a batch of so many records to `jobs`.
+    fn produce(&self, count: usize) {
+        let (mut batch, timestamp) = (BatchBuilder::default(), Timestamp::NONE);
+        (0..count)
+            .for_each(|_| batch.push(NewRecord { timestamp, key: None, value: Some(b"job"), headers: &[] }));
+        let partition_data = vec![produce::PartitionProduceData {
+            index: 0,
+            records: Some(batch.build().into_bytes().into()),
+        }];
+        let topic_data = vec![produce::TopicProduceData {
+            topic_id: self.id("jobs"),
+            partition_data,
+            ..Default::default()
+        }];
+        let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data };
+        eventually("a leader", PATIENCE, || {
+            (self.ask(&request).responses[0].partition_responses[0].error_code == 0).then_some(())
+        });
+    }
+}
+
+fn assert_alike([expected, found]: [Vec<String>; 2]) {
+    let pairs = expected.iter().zip(&found).filter(|(expected, found)| expected != found);
+    let differences: String =
+        pairs.map(|(expected, found)| format!("expected {expected}\n   found {found}\n")).collect();
+    assert!(differences.is_empty() && expected.len() == found.len(), "{differences}");
+    eprintln!("{} answers are alike", found.len());
+}
+
+/// Pitfall 34.
+#[test]
+fn groups_are_answered_as_by_apache_kafka() {
+    assert_alike([Flavor::Kafka, Flavor::Milena].map(|flavor| {
+        let stage = Stage::start(flavor);
+        consumer::SCRIPTS.iter().chain(&share::SCRIPTS).for_each(|script| script(&stage));
+        stage.transcript.take()
+    }));
+}
+
+/// With another hash of the metadata, or a record that is read otherwise, epochs or deliveries would differ.
+#[test]
+fn groups_go_on_in_apache_kafka_and_back_as_if_they_had_stayed() {
+    assert_alike([Flavor::Milena, Flavor::Kafka].map(|visited| {
+        let mut stage = Stage::start(Flavor::Milena);
+        for (turn, next) in [Some(visited), Some(Flavor::Milena), None].into_iter().enumerate() {
+            consumer::goes_on(&stage, turn);
+            share::goes_on(&stage, turn);
+            next.into_iter().for_each(|flavor| stage.hand_to(flavor));
+        }
+        stage.transcript.take()
+    }));
+}

@@ -1,0 +1,345 @@
+//! The requests to consumer groups.
+
+use milena_protocol::Message as _;
+use milena_protocol::messages::client_data::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
+};
+
+use super::*;
+
+type Beat = ConsumerGroupHeartbeatRequest;
+
+pub(super) const SCRIPTS: [fn(&Stage); 6] = [malformed, rebalance, statics, patterns, migration, growth];
+
+fn beat(group: &str, member: &str, member_epoch: i32) -> Beat {
+    Beat { group_id: group.into(), member_id: member.into(), member_epoch, ..Beat::default() }
+}
+
+fn join(group: &str, member: &str) -> Beat {
+    let (subscribed_topic_names, topic_partitions) = (Some(vec!["four".into()]), Some(Vec::new()));
+    Beat { rebalance_timeout_ms: 300_000, subscribed_topic_names, topic_partitions, ..beat(group, member, 0) }
+}
+
+pub(super) fn classic_join(group: &str, member: &str) -> JoinGroupRequest {
+    let metadata = ConsumerProtocolSubscription { topics: vec!["four".into()], ..Default::default() }
+        .to_versioned_bytes(3);
+    JoinGroupRequest {
+        group_id: group.into(),
+        member_id: member.into(),
+        session_timeout_ms: 300_000,
+        rebalance_timeout_ms: 300_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![join_group::JoinGroupRequestProtocol { name: "range".into(), metadata }],
+        ..Default::default()
+    }
+}
+
+impl Stage {
+    #[track_caller]
+    fn beat(&self, request: &Beat) {
+        let mut response = self.ask(request);
+        response
+            .assignment
+            .iter_mut()
+            .flat_map(|it| &mut it.topic_partitions)
+            .for_each(|topic| topic.partitions.sort_unstable());
+        self.note(response);
+    }
+
+    /// A heartbeat of a member that owns these partitions of `four`.
+    #[track_caller]
+    fn owns(&self, request: Beat, partitions: &[i32]) {
+        let topic = consumer_group_heartbeat::RequestTopicPartitions {
+            topic_id: self.id("four"),
+            partitions: partitions.into(),
+        };
+        self.beat(&Beat { topic_partitions: Some(vec![topic]), ..request });
+    }
+
+    /// Without the ids that the broker has made up.
+    #[track_caller]
+    pub(super) fn describe(&self, group: &str) {
+        let request = ConsumerGroupDescribeRequest {
+            group_ids: vec![group.into()],
+            include_authorized_operations: true,
+        };
+        let mut group = self.ask(&request).groups.remove(0);
+        for member in &mut group.members {
+            if member.member_type == 0 {
+                member.member_id = "classic".into();
+            }
+            let topics = member
+                .assignment
+                .topic_partitions
+                .iter_mut()
+                .chain(&mut member.target_assignment.topic_partitions);
+            topics.for_each(|topic| topic.partitions.sort_unstable());
+        }
+        group.members.sort_by_key(|member| member.member_id.clone());
+        self.note(group);
+    }
+
+    #[track_caller]
+    pub(super) fn commit(
+        &self,
+        version: i16,
+        (group, member, epoch): (&str, &str, i32),
+        partition_index: i32,
+    ) {
+        let partitions = vec![offset_commit::OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset: 7,
+            ..Default::default()
+        }];
+        let request = OffsetCommitRequest {
+            group_id: group.into(),
+            member_id: member.into(),
+            generation_id_or_member_epoch: epoch,
+            topics: vec![offset_commit::OffsetCommitRequestTopic {
+                name: "four".into(),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        self.note(((version, epoch, partition_index), self.ask_at(version, &request)));
+    }
+
+    #[track_caller]
+    pub(super) fn offsets(&self, group: &str, member: Option<&str>, member_epoch: i32) {
+        let topic = offset_fetch::OffsetFetchRequestTopics {
+            name: "four".into(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        };
+        let (group_id, member_id, topics) = (group.into(), member.map(Into::into), Some(vec![topic]));
+        let groups =
+            vec![offset_fetch::OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics }];
+        self.note(self.ask_at(9, &OffsetFetchRequest { groups, ..Default::default() }));
+    }
+
+    /// Sends heartbeats until the member has reached an epoch.
+    fn await_epoch(&self, mut request: Beat, epoch: i32) {
+        eventually("a member epoch", PATIENCE, || {
+            request.member_epoch = self.ask(&request).member_epoch;
+            (request.member_epoch >= epoch).then_some(())
+        });
+    }
+}
+
+fn malformed(stage: &Stage) {
+    let good = || join("malformed", "a");
+    let requests = [
+        join("", "a"),
+        join("malformed", " "),
+        Beat { instance_id: Some("".into()), ..good() },
+        Beat { rack_id: Some("".into()), ..good() },
+        Beat { rebalance_timeout_ms: -1, ..good() },
+        Beat { topic_partitions: None, ..good() },
+        Beat { subscribed_topic_names: None, ..good() },
+        Beat { server_assignor: Some("other".into()), ..good() },
+    ];
+    requests
+        .into_iter()
+        .chain([1, -1, -2, -3].map(|epoch| beat("malformed", "a", epoch)))
+        .for_each(|it| stage.beat(&it));
+    stage.owns(good(), &[0]);
+    ["malformed", ""].into_iter().for_each(|group| stage.describe(group));
+    stage.note(stage.ask_at(0, &join("named", "")).member_id.map(|id| id.len()));
+}
+
+fn rebalance(stage: &Stage) {
+    let (group, a, b) =
+        ("rebalance", |epoch| beat("rebalance", "a", epoch), |epoch| beat("rebalance", "b", epoch));
+    stage.commit(9, (group, "", -1), 0);
+    [join(group, "a"), a(2), a(3), a(1), b(2), join(group, "b"), a(2), a(2), b(3)]
+        .iter()
+        .for_each(|it| stage.beat(it));
+    stage.owns(a(2), &[0, 1, 2]);
+    stage.describe(group);
+    stage.commit(9, (group, "a", 2), 3);
+    stage.owns(a(2), &[0, 1]);
+    stage.beat(&a(2));
+    stage.owns(a(2), &[0, 3]);
+    stage.owns(Beat { member_epoch: 2, ..join(group, "a") }, &[0, 1]);
+    stage.beat(&b(3));
+    stage.list(group);
+    for (member, epoch) in [("a", 3), ("a", 2), ("a", 1), ("a", 4), ("b", 2), ("c", 3), ("", -1)] {
+        [(9, 0), (9, 3), (8, 0)]
+            .into_iter()
+            .for_each(|(version, index)| stage.commit(version, (group, member, epoch), index));
+        stage.offsets(group, Some(member), epoch);
+    }
+    let topics = ["four", "two"].map(|name| offset_delete::OffsetDeleteRequestTopic {
+        name: name.into(),
+        partitions: vec![Default::default()],
+    });
+    stage.show(&OffsetDeleteRequest { group_id: group.into(), topics: topics.into() });
+    stage.show(&DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() });
+    stage.delete(group);
+    stage.beat(&Beat {
+        subscribed_topic_names: Some(vec!["two".into()]),
+        rack_id: Some("rack".into()),
+        ..b(3)
+    });
+    stage.owns(b(3), &[]);
+    [join(group, "c"), join(group, "d"), join(group, "a"), beat(group, "c", -1), b(-1), b(-1)]
+        .iter()
+        .for_each(|it| stage.beat(it));
+    stage.describe(group);
+    stage.beat(&a(-1));
+    stage.describe(group);
+    stage.offsets(group, None, -1);
+    stage.delete(group);
+    stage.offsets(group, None, -1);
+    stage.list(group);
+}
+
+fn statics(stage: &Stage) {
+    let (group, named) = ("statics", |request| Beat { instance_id: Some("one".into()), ..request });
+    [join(group, "a"), join(group, "b"), beat(group, "b", 2), beat(group, "a", -2)]
+        .map(named)
+        .iter()
+        .for_each(|it| stage.beat(it));
+    stage.describe(group);
+    [join(group, "b"), beat(group, "a", 2), beat(group, "a", -1)]
+        .map(named)
+        .iter()
+        .for_each(|it| stage.beat(it));
+    stage.beat(&Beat { instance_id: Some("other".into()), ..beat(group, "b", 2) });
+    stage.commit(9, (group, "b", 1), 0);
+    stage.describe(group);
+    let members = ["one", "other"]
+        .map(|it| leave_group::MemberIdentity { group_instance_id: Some(it.into()), ..Default::default() });
+    stage.show(&LeaveGroupRequest { group_id: group.into(), members: members.into(), ..Default::default() });
+    stage.describe(group);
+    stage.note(stage.ask_at(3, &classic_join(group, "")).generation_id);
+    stage.list(group);
+    stage.offsets(group, None, -1);
+}
+
+/// Each valid expression matches `two` alone.
+fn patterns(stage: &Stage) {
+    let valid = r"t.* (?:two)|(?:ou) \Qtwo\E (?i)TWO t\167o two|a{ two|{,3} \w{3} [t&&x]wo [[t]wo [[:alpha:]]wo \p{Ll}wo two|\< t[+--w]o []t]wo";
+    let invalid = r"[ a)(b (?x)two \u0074wo (t)\1 t{1001} *two (?=t)two two\";
+    for (number, pattern) in valid.split(' ').chain(invalid.split(' ')).enumerate() {
+        let group = format!("pattern-{number}");
+        let request = Beat {
+            subscribed_topic_names: None,
+            subscribed_topic_regex: Some(pattern.into()),
+            ..join(&group, "a")
+        };
+        let joined = stage.ask(&request);
+        stage.note((pattern, &joined));
+        if joined.error_code == 0 {
+            stage.await_epoch(beat(&group, "a", joined.member_epoch), 2);
+        }
+        stage.describe(&group);
+    }
+    stage.beat(&Beat { subscribed_topic_regex: Some("".into()), ..beat("pattern-0", "a", 2) });
+    stage.describe("pattern-0");
+}
+
+fn migration(stage: &Stage) {
+    let group = "migration";
+    let member = stage.ask(&classic_join(group, "")).member_id;
+    let heartbeat = |generation_id| HeartbeatRequest {
+        group_id: group.into(),
+        member_id: member.clone(),
+        generation_id,
+        ..Default::default()
+    };
+    let rejoin = || {
+        let joined = stage.ask(&classic_join(group, &member));
+        stage.note((
+            joined.error_code,
+            joined.generation_id,
+            joined.leader == member,
+            joined.members.len(),
+            joined.protocol_name,
+        ));
+        let all = consumer_protocol_assignment::TopicPartition {
+            topic: "four".into(),
+            partitions: vec![0, 1, 2, 3],
+        };
+        let assignment = ConsumerProtocolAssignment { assigned_partitions: vec![all], user_data: None }
+            .to_versioned_bytes(3);
+        stage.show(&SyncGroupRequest {
+            group_id: group.into(),
+            generation_id: joined.generation_id,
+            member_id: member.clone(),
+            assignments: vec![sync_group::SyncGroupRequestAssignment {
+                member_id: member.clone(),
+                assignment,
+            }],
+            ..Default::default()
+        });
+    };
+    rejoin();
+    stage.beat(&beat(group, "~", 1));
+    stage.beat(&join(group, "~"));
+    stage.describe(group);
+    [1, 2].into_iter().for_each(|generation| stage.show(&heartbeat(generation)));
+    rejoin();
+    stage.show(&heartbeat(2));
+    stage.beat(&beat(group, "~", 2));
+    [1, 2, 3].into_iter().for_each(|generation| stage.commit(8, (group, &member, generation), 0));
+    stage.note(
+        stage
+            .ask(&JoinGroupRequest { protocol_type: "connect".into(), ..classic_join(group, "") })
+            .error_code,
+    );
+    stage.describe(group);
+    stage.beat(&beat(group, "~", -1));
+    stage.note(eventually("a rebalance", PATIENCE, || {
+        Some(stage.ask(&heartbeat(2))).filter(|it| it.error_code != 0)
+    }));
+    stage.list(group);
+    rejoin();
+    stage.offsets(group, None, -1);
+
+    let named = |group| JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(group, "") };
+    stage.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "a") });
+    stage.note(stage.ask(&named("replaced")).generation_id);
+    stage.list("replaced");
+    stage.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "b") });
+    stage.ask(&JoinGroupRequest { protocol_type: "connect".into(), ..named("connect") });
+    stage.beat(&join("connect", "a"));
+}
+
+fn growth(stage: &Stage) {
+    stage.beat(&Beat { server_assignor: Some("uniform".into()), ..join("growth", "a") });
+    let topics =
+        vec![create_partitions::CreatePartitionsTopic { name: "four".into(), count: 5, assignments: None }];
+    stage.ask(&CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false });
+    stage.await_epoch(beat("growth", "a", 2), 3);
+    stage.describe("growth");
+}
+
+/// A part of a rebalance in each turn, beside groups that are deleted or change their type.
+pub(super) fn goes_on(stage: &Stage, turn: usize) {
+    let (group, other) = ("moving", format!("other-{turn}"));
+    stage.describe(group);
+    match turn {
+        0 => [join(group, "a"), join(group, "b"), beat(group, "a", 2)].iter().for_each(|it| stage.beat(it)),
+        1 => {
+            stage.beat(&beat(group, "b", 3));
+            stage.owns(beat(group, "a", 2), &[0, 1]);
+            stage.beat(&join(group, "c"));
+        }
+        _ => [beat(group, "b", 3), beat(group, "c", 4), beat(group, "a", 3)]
+            .iter()
+            .for_each(|it| stage.beat(it)),
+    }
+    stage.offsets(group, None, -1);
+    stage.commit(9, (group, "a", 2), 0);
+    stage.describe(group);
+    (0..turn).for_each(|earlier| stage.describe(&format!("other-{earlier}")));
+    stage.beat(&Beat { subscribed_topic_regex: Some("t.*".into()), ..join(&other, "a") });
+    stage.await_epoch(beat(&other, "a", 2), 3);
+    stage.beat(&beat(&other, "a", -1));
+    stage.delete(&other);
+    stage.beat(&Beat { instance_id: Some("one".into()), ..join(&other, "a") });
+    stage.ask(&JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(&other, "") });
+    stage.beat(&join(&other, "b"));
+}

@@ -1,0 +1,383 @@
+//! The requests to share groups, to the leaders of their partitions, and to share coordinators.
+
+use std::cell::Cell;
+
+use milena_protocol::messages::{
+    alter_share_group_offsets as alter, describe_share_group_offsets as describe,
+};
+use milena_protocol::{ProducerEpoch, ProducerId};
+use milena_tests::transactional;
+
+use super::*;
+
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+
+pub(super) const SCRIPTS: [fn(&Stage); 7] =
+    [membership, deliveries, sessions, poison, isolation, administration, states];
+
+/// A member with its session for the only partition of a topic.
+struct Member<'a> {
+    stage: &'a Stage,
+    group: &'static str,
+    id: &'static str,
+    topic_id: Uuid,
+    epoch: Cell<i32>,
+}
+
+impl Member<'_> {
+    fn request(&self, max_records: i32) -> ShareFetchRequest {
+        ShareFetchRequest {
+            group_id: Some(self.group.into()),
+            member_id: Some(self.id.into()),
+            share_session_epoch: self.epoch.replace(self.epoch.get() + 1),
+            max_wait_ms: 300,
+            min_bytes: 1,
+            max_records,
+            batch_size: 500,
+            topics: vec![share_fetch::FetchTopic {
+                topic_id: self.topic_id,
+                partitions: vec![Default::default()],
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// Each acquired offset with its delivery count.
+    fn acquire(&self, request: &ShareFetchRequest) -> Vec<(i64, i16)> {
+        let partitions = self.stage.ask(request).responses.into_iter().flat_map(|topic| topic.partitions);
+        let ranges = partitions.flat_map(|partition| partition.acquired_records);
+        ranges
+            .flat_map(|it| (it.first_offset..=it.last_offset).map(move |offset| (offset, it.delivery_count)))
+            .collect()
+    }
+
+    /// Fetches until records come. An odd number asks for exactly so many.
+    #[track_caller]
+    fn fetch(&self, count: i32) -> Vec<(i64, i16)> {
+        let acquired = eventually("records", PATIENCE, || {
+            let request =
+                ShareFetchRequest { share_acquire_mode: i8::from(count % 2 == 1), ..self.request(count) };
+            Some(self.acquire(&request)).filter(|acquired| !acquired.is_empty())
+        });
+        self.stage.note(format!("{acquired:?}"));
+        acquired
+    }
+
+    #[track_caller]
+    fn acknowledge(&self, first_offset: i64, last_offset: i64, types: &[i8]) {
+        let batch = share_acknowledge::AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: types.into(),
+        };
+        let partitions = vec![share_acknowledge::AcknowledgePartition {
+            partition_index: 0,
+            acknowledgement_batches: vec![batch],
+        }];
+        let topics = vec![share_acknowledge::AcknowledgeTopic { topic_id: self.topic_id, partitions }];
+        let ShareFetchRequest { group_id, member_id, share_session_epoch, .. } = self.request(0);
+        let request = ShareAcknowledgeRequest {
+            group_id,
+            member_id,
+            share_session_epoch,
+            is_renew_ack: types == [RENEW],
+            topics,
+        };
+        self.stage.note((first_offset, last_offset, self.stage.ask(&request)));
+    }
+
+    #[track_caller]
+    fn close(&self) {
+        self.epoch.set(-1);
+        self.stage.note(self.stage.ask(&self.request(0)).error_code);
+    }
+}
+
+fn beat(group: &str, member: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest {
+    let subscribed_topic_names = (member_epoch == 0).then(|| vec!["jobs".into()]);
+    ShareGroupHeartbeatRequest {
+        group_id: group.into(),
+        member_id: member.into(),
+        member_epoch,
+        subscribed_topic_names,
+        rack_id: None,
+    }
+}
+
+impl Stage {
+    fn member(&self, group: &'static str, id: &'static str) -> Member<'_> {
+        Member { stage: self, group, id, topic_id: self.id("jobs"), epoch: Cell::new(0) }
+    }
+
+    /// Joins, and returns the epoch at which the partition is assigned.
+    fn join(&self, group: &str, member: &str) -> i32 {
+        let mut epoch = 0;
+        eventually("an assignment", PATIENCE, || {
+            let response = self.ask(&beat(group, member, epoch));
+            epoch = response.member_epoch;
+            response.assignment?.topic_partitions.pop().map(|_| epoch)
+        })
+    }
+
+    #[track_caller]
+    fn set_start(&self, group: &str, (topic, partition_index): (&str, i32), start_offset: i64) {
+        let partitions =
+            vec![alter::AlterShareGroupOffsetsRequestPartition { partition_index, start_offset }];
+        let topics = vec![alter::AlterShareGroupOffsetsRequestTopic { topic_name: topic.into(), partitions }];
+        self.show(&AlterShareGroupOffsetsRequest { group_id: group.into(), topics });
+    }
+
+    /// The lag of each partition. Kafka stores a new start with the next change, so the starts may differ.
+    #[track_caller]
+    fn lags(&self, group: &str) {
+        let groups =
+            vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None }];
+        let group = self.ask(&DescribeShareGroupOffsetsRequest { groups }).groups.remove(0);
+        let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+        self.note((group.error_code, Vec::from_iter(partitions.map(|it| (it.error_code, it.lag)))));
+    }
+
+    #[track_caller]
+    fn describe_shared(&self, group: &str) {
+        let request =
+            ShareGroupDescribeRequest { group_ids: vec![group.into()], include_authorized_operations: true };
+        let mut group = self.ask(&request).groups.remove(0);
+        group.members.sort_by_key(|member| member.member_id.clone());
+        self.note(group);
+    }
+}
+
+fn membership(stage: &Stage) {
+    let group = "members";
+    stage.produce(4);
+    stage.show(&ShareGroupHeartbeatRequest { subscribed_topic_names: None, ..beat(group, "a", 0) });
+    [beat(group, "", 0), beat("", "a", 0), beat(group, "a", 1), beat(group, "a", -2), beat("growth", "a", 0)]
+        .iter()
+        .for_each(|it| stage.show(it));
+    let epoch = stage.join(group, "a");
+    [beat(group, "a", epoch + 1), beat(group, "b", epoch), beat(group, "b", 0), beat(group, "a", epoch)]
+        .iter()
+        .for_each(|it| stage.show(it));
+    [group, "growth", "none"].into_iter().for_each(|group| stage.describe_shared(group));
+    stage.describe(group);
+    stage.list(group);
+    stage.lags(group);
+    stage.commit(9, (group, "", -1), 0);
+    stage.offsets(group, None, -1);
+    stage.set_start(group, ("jobs", 0), 0);
+    stage.delete(group);
+    ["a", "b", "b"].into_iter().for_each(|member| stage.show(&beat(group, member, -1)));
+    stage.note(stage.ask(&consumer::classic_join(group, "")).error_code);
+    stage.describe_shared(group);
+    let member = stage.member(group, "a");
+    stage.note(member.acquire(&ShareFetchRequest { max_wait_ms: 2_000, ..member.request(10) }));
+    member.close();
+    (0..3).for_each(|_| stage.produce(4));
+}
+
+fn deliveries(stage: &Stage) {
+    let (a, b) = (stage.member("deliveries", "a"), stage.member("deliveries", "b"));
+    stage.set_start(a.group, ("jobs", 0), 1);
+    a.fetch(4);
+    b.fetch(3);
+    b.acknowledge(1, 1, &[ACCEPT]);
+    for (first, last, types) in [
+        (2, 1, &[ACCEPT][..]),
+        (1, 3, &[ACCEPT; 2]),
+        (1, 1, &[]),
+        (1, 1, &[9]),
+        (1, 2, &[RENEW; 2]),
+        (50, 50, &[ACCEPT]),
+    ] {
+        a.acknowledge(first, last, types);
+    }
+    a.acknowledge(1, 8, &[ACCEPT]);
+    a.acknowledge(1, 7, &[RENEW]);
+    a.acknowledge(1, 5, &[ACCEPT, RELEASE, REJECT, ACCEPT, RELEASE]);
+    [1, 2, 4].into_iter().for_each(|offset| a.acknowledge(offset, offset, &[ACCEPT]));
+    stage.lags(a.group);
+    b.fetch(100);
+    a.close();
+    b.fetch(100);
+    let mut request = b.request(100);
+    let all = [(2, 2), (5, 15)].map(|(first_offset, last_offset)| share_fetch::AcknowledgementBatch {
+        first_offset,
+        last_offset,
+        acknowledge_types: vec![ACCEPT],
+    });
+    request.topics[0].partitions[0].acknowledgement_batches = all.into();
+    stage.show(&request);
+    stage.lags(a.group);
+    b.close();
+}
+
+fn sessions(stage: &Stage) {
+    let member = stage.member("sessions", "a");
+    stage.set_start(member.group, ("jobs", 0), 12);
+    let code = |request| stage.note(stage.ask::<ShareFetchRequest>(&request).error_code);
+    [0, 1].into_iter().for_each(|_| member.acknowledge(12, 12, &[ACCEPT]));
+    code(member.request(1));
+    code(ShareFetchRequest { group_id: None, ..member.request(1) });
+    code(ShareFetchRequest { member_id: Some("m".repeat(37).into()), ..member.request(1) });
+    code(ShareFetchRequest { is_renew_ack: true, ..member.request(1) });
+    member.close();
+    member.fetch(4);
+    code(ShareFetchRequest { share_session_epoch: 77, ..member.request(1) });
+    stage.reconnect();
+    stage.member(member.group, "b").fetch(4);
+    // Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
+    if stage.broker.flavor() == Flavor::Milena {
+        let unknown = stage
+            .ask(&Member { topic_id: stage.id("missing"), ..stage.member(member.group, "c") }.request(1));
+        assert_eq!(
+            unknown.responses[0].partitions[0].error_code,
+            milena_protocol::ErrorCode::UnknownTopicId.code()
+        );
+    }
+}
+
+/// Records that are released again and again come in smaller portions, and are given up.
+fn poison(stage: &Stage) {
+    let member = stage.member("poison", "a");
+    stage.set_start(member.group, ("jobs", 0), 12);
+    loop {
+        let acquired = member.fetch(100);
+        member.acknowledge(acquired[0].0, acquired[acquired.len() - 1].0, &[RELEASE]);
+        if acquired == [(15, 5)] {
+            break;
+        }
+    }
+    stage.note(member.acquire(&member.request(100)));
+    stage.lags(member.group);
+}
+
+fn isolation(stage: &Stage) {
+    let configs =
+        [("share.isolation.level", "read_committed"), ("share.auto.offset.reset", "by_duration:P36500D")];
+    let configs = configs.map(|(name, value)| incremental_alter_configs::AlterableConfig {
+        name: name.into(),
+        config_operation: 0,
+        value: Some(value.into()),
+    });
+    let resource = incremental_alter_configs::AlterConfigsResource {
+        resource_type: 32,
+        resource_name: "committed".into(),
+        configs: configs.into(),
+    };
+    stage.show(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+    stage.ask(&FindCoordinatorRequest {
+        key_type: 1,
+        coordinator_keys: vec!["writer".into()],
+        ..Default::default()
+    });
+    for end in [Some(false), Some(true), None] {
+        let init = transactional::init("writer", 600_000);
+        let begun = eventually("a producer", PATIENCE, || {
+            Some(stage.ask_at(5, &init)).filter(|it| it.error_code == 0)
+        });
+        let producer = (ProducerId(begun.producer_id), ProducerEpoch(begun.producer_epoch));
+        stage.ask_at(12, &transactional::produce("writer", "decided", producer, 0));
+        end.into_iter()
+            .for_each(|is_commit| drop(stage.ask(&transactional::end("writer", producer, is_commit))));
+    }
+    stage.set_start("committed", ("decided", 0), -1);
+    let member = Member { topic_id: stage.id("decided"), ..stage.member("committed", "a") };
+    let acquired = eventually("records", PATIENCE, || {
+        Some(member.acquire(&member.request(100))).filter(|it| !it.is_empty())
+    });
+    // Kafka hands out the markers too, at the odd offsets, and clients acknowledge them as gaps.
+    assert_eq!(Vec::from_iter(acquired.into_iter().filter(|(offset, _)| offset % 2 == 0)), [(2, 1)]);
+}
+
+fn administration(stage: &Stage) {
+    let group = "administered";
+    let forget = |group: &str, topic: &str| {
+        let topics = vec![delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic {
+            topic_name: topic.into(),
+        }];
+        stage.show(&DeleteShareGroupOffsetsRequest { group_id: group.into(), topics });
+    };
+    let start = |topic: &str| {
+        let topics = Some(vec![describe::DescribeShareGroupOffsetsRequestTopic {
+            topic_name: topic.into(),
+            partitions: vec![0],
+        }]);
+        let groups = vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics }];
+        stage.show(&DescribeShareGroupOffsetsRequest { groups });
+    };
+    forget(group, "jobs");
+    stage.lags(group);
+    [("jobs", 0), ("jobs", 9), ("missing", 0)]
+        .into_iter()
+        .for_each(|partition| stage.set_start(group, partition, 3));
+    stage.set_start("growth", ("jobs", 0), 3);
+    ["jobs", "two", "missing"].into_iter().for_each(start);
+    ["two", "missing", "jobs", "jobs"].into_iter().for_each(|topic| forget(group, topic));
+    start("jobs");
+    stage.set_start(group, ("jobs", 0), 5);
+    stage.delete(group);
+    start("jobs");
+    stage.list(group);
+}
+
+fn states(stage: &Stage) {
+    macro_rules! show {
+        ($api:ident::{$request:ident, $topic:ident}, $($fields:tt)*) => {{
+            let topics = vec![$api::$topic { topic_id: stage.id("jobs"), partitions: vec![$api::PartitionData { partition: 0, $($fields)* }] }];
+            stage.show(&$request { group_id: "states".into(), topics });
+        }};
+    }
+    let read = |leader_epoch| show!(read_share_group_state::{ReadShareGroupStateRequest, ReadStateData}, leader_epoch);
+    read(0);
+    for state_epoch in [5, 4] {
+        show!(initialize_share_group_state::{InitializeShareGroupStateRequest, InitializeStateData}, state_epoch, start_offset: 2);
+    }
+    [3, 2].into_iter().for_each(read);
+    for (state_epoch, leader_epoch, first_offset, delivery_state) in
+        [(4, 3, 0, 0), (5, 2, 0, 0), (5, 3, 1, 0), (6, 4, 5, 2), (5, 3, 8, 0)]
+    {
+        let batch = write_share_group_state::StateBatch {
+            first_offset,
+            last_offset: first_offset + 5,
+            delivery_state,
+            delivery_count: 1,
+        };
+        show!(write_share_group_state::{WriteShareGroupStateRequest, WriteStateData},
+            state_epoch, leader_epoch, start_offset: 3, delivery_complete_count: 6, state_batches: vec![batch]);
+    }
+    read(-1);
+    for _ in 0..2 {
+        show!(read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, leader_epoch: 0);
+        show!(delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateData},);
+    }
+}
+
+/// In each turn a member joins, and leaves a released record between finished ones.
+pub(super) fn goes_on(stage: &Stage, turn: usize) {
+    let member = stage.member("sharing", ["a", "b", "c"][turn]);
+    stage.produce(4);
+    if turn == 0 {
+        stage.set_start(member.group, ("jobs", 0), 0);
+    }
+    stage.join(member.group, member.id);
+    stage.describe_shared(member.group);
+    let acquired = member.fetch(100);
+    assert_eq!(acquired.len(), 4 + turn);
+    for (offset, _) in acquired {
+        member.acknowledge(
+            offset,
+            offset,
+            &[[ACCEPT, RELEASE, REJECT, ACCEPT][usize::try_from(offset % 4).unwrap()]],
+        );
+    }
+    stage.lags(member.group);
+    eventually("a log of the share coordinator that has lost its start", PATIENCE, || {
+        let starts = std::fs::read_to_string(stage.broker.data().join("log-start-offset-checkpoint")).ok()?;
+        let is_pruned =
+            starts.lines().any(|line| line.starts_with("__share_group_state") && !line.ends_with(" 0"));
+        (turn > 0 || is_pruned).then_some(())
+    });
+}

@@ -1,0 +1,266 @@
+//! Real clients in a consumer group and in a share group, while members, leaders and coordinators are killed.
+//!
+//! A member takes `BOOTSTRAP TOPIC join classic|consumer|share`, joins the group of the topic's name, and leaves when its input
+//! ends. It prints:
+//!
+//! | line | when |
+//! |---|---|
+//! | `gets PARTITION MICROSECONDS`, `loses PARTITION MICROSECONDS` | it begins or ends to own a partition |
+//! | `reads PARTITION OFFSET` | a record is delivered |
+//! | `accepted PARTITION OFFSET` | the broker has confirmed that. A record with the value `poison` is released instead. |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, GroupDescription, NewTopic};
+use milena_client::{Admin, Options};
+use milena_tests::{Process, TestCluster, eventually, java, paths};
+use tokio::runtime::Runtime;
+
+use crate::PATIENCE;
+
+/// The topic and the group.
+const NAME: &str = "work";
+const DELIVERIES: usize = 6;
+const SETTINGS: [(&str, &str); 9] = [
+    ("min.insync.replicas", "2"),
+    ("group.consumer.heartbeat.interval.ms", "500"),
+    ("group.consumer.min.heartbeat.interval.ms", "500"),
+    ("group.consumer.session.timeout.ms", "12000"),
+    ("group.consumer.min.session.timeout.ms", "12000"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.share.delivery.count.limit", "6"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
+];
+
+struct Member {
+    process: Process,
+    ended_at: Option<i64>,
+}
+
+impl Member {
+    /// The two numbers of the lines that begin with `word`.
+    fn events(&self, word: &str) -> Vec<(i32, i64)> {
+        let event = |line: &String| {
+            let (partition, number) = line.strip_prefix(word)?.trim().split_once(' ')?;
+            partition.parse().ok().zip(number.parse().ok())
+        };
+        self.process.lines().iter().filter_map(event).collect()
+    }
+
+    /// Each partition that it has owned, with the beginning and the end of that.
+    fn tenures(&self) -> Vec<(i32, i64, i64)> {
+        let (gains, losses) = (self.events("gets"), self.events("loses"));
+        let end = |partition, since| {
+            losses.iter().find(|(lost, at)| *lost == partition && *at > since).map(|(_, at)| *at)
+        };
+        gains
+            .into_iter()
+            .map(|(it, since)| (it, since, end(it, since).or(self.ended_at).unwrap_or(i64::MAX)))
+            .collect()
+    }
+}
+
+struct Scene {
+    cluster: TestCluster,
+    runtime: Runtime,
+    admin: Admin,
+    partitions: i32,
+    members: Vec<Member>,
+    /// Each record, and whether it is poison.
+    written: BTreeMap<(i32, i64), bool>,
+}
+
+impl Scene {
+    fn start(partitions: i32) -> Self {
+        let (cluster, runtime) = (TestCluster::start(3, &SETTINGS).unwrap(), Runtime::new().unwrap());
+        let admin = Admin::new(cluster.bootstrap().split(',').map(Into::into), Options::default());
+        let earliest = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
+        let group = ConfigResource { kind: ConfigKind::Group, name: NAME.to_owned() };
+        runtime.block_on(admin.incremental_alter_configs(&[(group, [earliest].into())], false)).unwrap();
+        let topic = NewTopic {
+            name: NAME.to_owned(),
+            partitions: Some(partitions),
+            replication_factor: Some(3),
+            configs: BTreeMap::new(),
+        };
+        runtime.block_on(admin.create_topics(&[topic], false)).unwrap();
+        Self { cluster, runtime, admin, partitions, members: Vec::new(), written: BTreeMap::new() }
+    }
+
+    fn join(&mut self, family: &str, protocol: &str) -> usize {
+        let clients = paths::cache().join("clients");
+        let (mut command, program) = match family {
+            "java" => (java::java_with(&clients.join("java")), Some("Member".into())),
+            "librdkafka" => (
+                Command::new(clients.join("venv/bin/python")),
+                Some(paths::repository().join("tests/clients/python/member.py")),
+            ),
+            _ => (Command::new(clients.join("franz")), None),
+        };
+        command.args(program).args([&self.cluster.bootstrap(), NAME, "join", protocol]);
+        self.members.push(Member { process: Process::start_held(command).unwrap(), ended_at: None });
+        self.members.len() - 1
+    }
+
+    fn kill(&mut self, member: usize) {
+        self.members[member].process.kill();
+        self.members[member].ended_at =
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros().try_into().ok();
+    }
+
+    fn leave(&mut self, member: usize) {
+        let process = &mut self.members[member].process;
+        process.release();
+        assert!(
+            eventually("the end of a member", PATIENCE, || process.ended()).success(),
+            "{:?}",
+            process.lines()
+        );
+        self.kill(member);
+    }
+
+    fn crash(&mut self, node: i32) {
+        self.cluster.kill(node);
+        self.cluster.restart(node).unwrap();
+        eventually("replicas in sync", PATIENCE, || {
+            let topics = self.runtime.block_on(self.admin.list_topics()).ok()?.into_values().flatten();
+            topics.flat_map(|topic| topic.partitions).all(|partition| partition.isr.len() == 3).then_some(())
+        });
+    }
+
+    fn write(&mut self, batches: usize) {
+        for (batch, partition) in
+            (0..batches).flat_map(|batch| (0..self.partitions).map(move |it| (batch, it)))
+        {
+            let values = Vec::from_iter(
+                (0..10).map(|at| if (batch, at) == (0, 5) { "poison" } else { "job" }.to_owned()),
+            );
+            let base = self.cluster.append((NAME, partition), &values);
+            self.written
+                .extend((base..).zip(values).map(|(offset, value)| ((partition, offset), value == "poison")));
+        }
+    }
+
+    fn events(&self, word: &str) -> Vec<(i32, i64)> {
+        self.members.iter().flat_map(|member| member.events(word)).collect()
+    }
+
+    /// Waits until the group has the members that run, each with a partition.
+    fn await_members(&mut self) -> GroupDescription {
+        eventually("a stable group", PATIENCE, || {
+            let mut running = 0;
+            for member in self.members.iter_mut().filter(|member| member.ended_at.is_none()) {
+                assert_eq!(
+                    member.process.ended(),
+                    None,
+                    "{:?}",
+                    member.process.lines().iter().rev().take(30).collect::<Vec<_>>()
+                );
+                running += 1;
+            }
+            let group = self.runtime.block_on(self.admin.describe_any_group(NAME)).ok()?;
+            let is_whole = group.members.len() == running
+                && group.members.iter().all(|member| !member.partitions.is_empty());
+            (group.state == "Stable" && is_whole).then_some(group)
+        })
+    }
+
+    /// Writes records, and waits until the stable group has read and committed all.
+    fn settle(&mut self) -> GroupDescription {
+        self.await_members();
+        self.write(1);
+        self.await_offsets();
+        self.await_members()
+    }
+
+    fn await_offsets(&self) {
+        let ends =
+            BTreeMap::from_iter(self.written.keys().map(|(partition, offset)| (*partition, offset + 1)));
+        eventually("offsets at the ends of the partitions, and every record read", PATIENCE, || {
+            let offsets = self.runtime.block_on(self.admin.any_group_offsets(NAME)).ok()?;
+            let read = BTreeSet::from_iter(self.events("reads"));
+            let is_done = offsets.iter().map(|((_, index), at)| (index.0, at.offset.0)).eq(ends.clone());
+            (is_done && self.written.keys().all(|record| read.contains(record))).then_some(())
+        });
+    }
+}
+
+#[test]
+fn partition_has_one_owner_through_an_upgrade_kills_and_a_downgrade() {
+    let (mut scene, families) = (Scene::start(12), ["java", "librdkafka", "franz-go"]);
+    let old = families.map(|family| scene.join(family, "classic"));
+    assert_eq!(scene.settle().epochs, None);
+    let new = families.map(|family| scene.join(family, "consumer"));
+    let mixed = scene.settle();
+    assert_eq!(mixed.members.iter().filter(|member| member.is_classic).count(), 3);
+    scene.leave(old[0]);
+    scene.crash(mixed.coordinator.id.0);
+    scene.leave(old[1]);
+    scene.kill(old[2]);
+    scene.kill(new[2]);
+    let heir = scene.join("franz-go", "consumer");
+    let upgraded = scene.settle();
+    scene.crash(upgraded.coordinator.id.0);
+    assert_eq!(scene.settle().members.len(), 3);
+    for family in families {
+        scene.join(family, "classic");
+    }
+    scene.settle();
+    [new[0], new[1], heir].into_iter().for_each(|member| scene.leave(member));
+    assert_eq!(scene.settle().epochs, None);
+
+    let members = scene.members.iter().enumerate();
+    let mut tenures =
+        Vec::from_iter(members.flat_map(|(at, it)| it.tenures().into_iter().map(move |tenure| (tenure, at))));
+    tenures.sort_unstable();
+    assert_eq!(BTreeSet::from_iter(tenures.iter().map(|(_, member)| member)).len(), scene.members.len());
+    for (((partition, _, end), first), ((next, since, _), second)) in tenures.iter().zip(&tenures[1..]) {
+        assert!(
+            partition != next || first == second || end <= since,
+            "members {first} and {second} own {partition}: {tenures:?}"
+        );
+    }
+}
+
+#[test]
+fn shared_record_is_delivered_until_it_is_accepted_or_given_up() {
+    let mut scene = Scene::start(3);
+    let families = ["java", "franz-go", "franz-go", "java", "franz-go", "franz-go"];
+    let members = families.map(|family| scene.join(family, "share"));
+    scene.settle();
+    let count = |events: &[(i32, i64)], record| events.iter().filter(|it| **it == record).count();
+    eventually("every delivery of the poison", PATIENCE, || {
+        let reads = scene.events("reads");
+        scene
+            .written
+            .iter()
+            .all(|(it, is_poison)| count(&reads, *it) == if *is_poison { DELIVERIES } else { 1 })
+            .then_some(())
+    });
+    // Each broker leads a partition or coordinates something. The members are slow, so that they hold records when it is killed.
+    for (node, victim) in (1..=3).zip(members) {
+        let finished = BTreeSet::from_iter(scene.written.keys().copied());
+        let deliveries =
+            |scene: &Scene| scene.events("reads").iter().filter(|record| finished.contains(record)).count();
+        let before = deliveries(&scene);
+        scene.write(15);
+        scene.kill(victim);
+        scene.crash(node);
+        let heir = scene.join("franz-go", "share");
+        scene.await_offsets();
+        assert_eq!(deliveries(&scene), before, "finished records are delivered again");
+        assert_eq!(scene.members[heir].process.ended(), None);
+    }
+    let accepted = scene.events("accepted");
+    assert_eq!(BTreeSet::from_iter(&accepted).len(), accepted.len(), "records are accepted twice");
+    assert!(scene.members[3..6].iter().all(|member| !member.events("accepted").is_empty()));
+    eprintln!(
+        "{} records, {} deliveries, {} confirmed",
+        scene.written.len(),
+        scene.events("reads").len(),
+        accepted.len()
+    );
+}

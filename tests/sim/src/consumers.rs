@@ -1,0 +1,134 @@
+//! Members of a consumer group (KIP-848) that join, leave and fall silent.
+//!
+//! - A partition has one owner. A member may get a partition that another member has not given up only if that member was
+//!   fenced: it must never reach the epoch of the new owner without joining anew.
+//! - Once the faults have ended, every partition gets an owner and all members reach one epoch.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_client::{Admin, ClientError};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
+    RequestTopicPartitions,
+};
+use milena_world::Random;
+use tokio::time::sleep;
+
+use crate::clients::Client;
+use crate::counters::count;
+use crate::history::Place;
+
+const GROUP: &str = "assigned";
+pub(crate) const MEMBERS: usize = 3;
+/// Longer than a session.
+const SILENCE: Duration = Duration::from_secs(4);
+
+/// What a member believes since it last joined.
+#[derive(Debug, Default)]
+struct Belief {
+    epoch: i32,
+    /// Each partition with the epoch at which it came.
+    owned: BTreeMap<i32, i32>,
+    /// Another member has had one of these partitions at this epoch.
+    fenced_at: Option<i32>,
+}
+
+/// The beliefs of all members, and whether they were stable after the faults.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Owners(Arc<Mutex<([Belief; MEMBERS], bool)>>);
+
+impl Owners {
+    fn lock(&self) -> MutexGuard<'_, ([Belief; MEMBERS], bool)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn assigned(&self, client: &Client, member: usize, epoch: i32, partitions: &[i32]) {
+        let beliefs = &mut self.lock().0;
+        let own = &mut beliefs[member];
+        own.owned
+            .keys()
+            .filter(|index| !partitions.contains(index))
+            .for_each(|_| count("partitions revoked", 1));
+        own.owned =
+            partitions.iter().map(|index| (*index, own.owned.get(index).copied().unwrap_or(epoch))).collect();
+        own.epoch = epoch;
+        for (_, other) in beliefs.iter_mut().enumerate().filter(|(other, _)| *other != member) {
+            if partitions.iter().any(|index| other.owned.get(index).is_some_and(|since| *since <= epoch)) {
+                other.fenced_at.get_or_insert(epoch);
+            }
+        }
+        if beliefs.iter().any(|belief| belief.fenced_at.is_some_and(|at| belief.epoch >= at)) {
+            client.history.violated(format!("a partition has two owners: {beliefs:?}"));
+        }
+    }
+
+    fn were_stable(&self, partitions: usize) -> bool {
+        let (beliefs, were_stable) = &mut *self.lock();
+        *were_stable |= beliefs
+            .iter()
+            .all(|belief| belief.epoch == beliefs[0].epoch && belief.owned.len() == partitions / MEMBERS);
+        *were_stable
+    }
+}
+
+/// One member, until the group is stable after the faults.
+pub(crate) async fn member(client: Client, owners: Owners, number: usize, places: Vec<Place>) {
+    let (admin, mut random) =
+        (client.admin("consumer"), Random::new(client.seed ^ 0x848 ^ (number as u64) << 40));
+    let first = |random: &mut Random| {
+        owners.lock().0[number] = Belief::default();
+        let (topic, by_pattern) = (places[0].0.as_str(), random.one_in(4));
+        Request {
+            group_id: GROUP.into(),
+            member_id: format!("{number}-{}", random.below(u64::MAX)).into(),
+            rebalance_timeout_ms: 2_000,
+            subscribed_topic_names: (!by_pattern).then(|| vec![topic.into()]),
+            subscribed_topic_regex: by_pattern.then(|| topic.into()),
+            topic_partitions: Some(Vec::new()),
+            ..Request::default()
+        }
+    };
+    let mut request = first(&mut random);
+    while !(client.stop.is_cancelled() && owners.were_stable(places.len())) {
+        match heartbeat(&admin, &request)
+            .await
+            .map(|response| (ErrorCode::from(response.error_code), response))
+        {
+            Ok((ErrorCode::None, response)) => {
+                let topic =
+                    response.assignment.and_then(|mut all| all.topic_partitions.pop()).unwrap_or_default();
+                owners.assigned(&client, number, response.member_epoch, &topic.partitions);
+                request.member_epoch = response.member_epoch;
+                request.topic_partitions = Some(vec![RequestTopicPartitions {
+                    topic_id: topic.topic_id,
+                    partitions: topic.partitions,
+                }]);
+            }
+            Ok((ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch, _)) => {
+                count("consumers fenced", 1);
+                request = first(&mut random);
+            }
+            Ok((code, _)) if !code.retriable() => {
+                client.history.violated(format!("a heartbeat is answered with {code}"))
+            }
+            // The heartbeat may still arrive, with a list of partitions that is no longer true.
+            Err(ClientError::Timeout { .. }) => request = first(&mut random),
+            _ => {}
+        }
+        match random.below(25) {
+            0 if !client.stop.is_cancelled() => sleep(SILENCE).await,
+            1 if !client.stop.is_cancelled() => {
+                let last = std::mem::replace(&mut request, first(&mut random));
+                heartbeat(&admin, &Request { member_epoch: -1, ..last }).await.ok();
+            }
+            _ => sleep(Duration::from_millis(random.between(50, 700))).await,
+        }
+    }
+}
+
+async fn heartbeat(admin: &Admin, request: &Request) -> Result<Response, ClientError> {
+    admin.broker(admin.coordinator(GROUP).await?.id).await?.send(request).await
+}

@@ -1,0 +1,122 @@
+//! Members of a share group (KIP-932) that accept, release, reject and drop records.
+//!
+//! - A finished record stays finished. A leader that is cut off may hand it out again, but cannot store an acknowledgement of it.
+//! - No record is skipped: once the faults have ended the lag falls to zero, and every record below the start was accepted or
+//!   rejected, or was delivered so often that it may have used up its deliveries.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource};
+use milena_client::{AcknowledgeType, Acquired, Admin, ShareConsumer};
+use milena_protocol::{PartitionIndex, Uuid};
+use milena_world::Random;
+use tokio::time::{Instant, sleep};
+
+use crate::clients::Client;
+use crate::counters::count;
+use crate::history::Place;
+
+const GROUP: &str = "shared";
+pub(crate) const MEMBERS: u64 = 4;
+/// Of the ten deliveries of a record, the later ones may have been lost on their way.
+const DELIVERIES_SEEN_MIN: i16 = 5;
+
+/// The records that may be finished, each with the moment from which it certainly is.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Finished(Arc<Mutex<Moments>>);
+type Moments = BTreeMap<(PartitionIndex, i64), Option<Instant>>;
+
+impl Finished {
+    fn lock(&self) -> MutexGuard<'_, Moments> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Lets the group begin with the first record. To be called before the topic is created, so that every leader obeys it.
+pub(crate) async fn configure(admin: &Admin) {
+    let change = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
+    let changes = [(ConfigResource { kind: ConfigKind::Group, name: GROUP.to_owned() }, [change].into())];
+    while !admin
+        .incremental_alter_configs(&changes, false)
+        .await
+        .is_ok_and(|all| all.values().all(Result::is_ok))
+    {
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// One member, until every record is finished after the faults.
+pub(crate) async fn member(client: Client, finished: Finished, number: u64, places: Vec<Place>) {
+    let (admin, mut random) =
+        (Arc::new(client.admin("sharer")), Random::new(client.seed ^ 0x932 ^ number << 40));
+    let mut member = ShareConsumer::new(admin.clone(), GROUP, Uuid::from_u64_pair(1, number), &places[0].0);
+    while !(client.stop.is_cancelled() && is_drained(&client, &admin, &finished, places.len()).await) {
+        let asked_at = Instant::now();
+        let polled = member.poll(i32::try_from(random.between(1, 300)).unwrap_or(1)).await;
+        for acquired in polled
+            .map_err(|error| client.history.violated(format!("a poll fails: {error}")))
+            .unwrap_or_default()
+        {
+            let verdicts = judge(&acquired, &finished, &mut random);
+            if member.acknowledge(&acquired, &verdicts).await.is_ok() {
+                confirm(&client, &finished, (&acquired, &verdicts), asked_at);
+            }
+        }
+        sleep(Duration::from_millis(random.between(1, if client.stop.is_cancelled() { 20 } else { 600 })))
+            .await;
+    }
+}
+
+/// No verdicts leave the records to their locks.
+fn judge(acquired: &Acquired, finished: &Finished, random: &mut Random) -> Vec<AcknowledgeType> {
+    let is_dropped = random.one_in(15);
+    let verdicts = acquired.records.iter().filter_map(|it| {
+        let verdict = (!is_dropped).then(|| match random.below(12) {
+            0 => AcknowledgeType::Release,
+            1 => AcknowledgeType::Reject,
+            _ => AcknowledgeType::Accept,
+        });
+        if it.delivery_count > Some(1) {
+            count("shared records delivered again", 1);
+        }
+        if verdict.is_some_and(|it| it != AcknowledgeType::Release)
+            || it.delivery_count >= Some(DELIVERIES_SEEN_MIN)
+        {
+            finished.lock().entry((it.partition, it.record.offset.0)).or_default();
+        }
+        verdict
+    });
+    verdicts.collect()
+}
+
+fn confirm(
+    client: &Client,
+    finished: &Finished,
+    (acquired, verdicts): (&Acquired, &[AcknowledgeType]),
+    asked_at: Instant,
+) {
+    for (it, _) in
+        acquired.records.iter().zip(verdicts).filter(|(_, verdict)| **verdict != AcknowledgeType::Release)
+    {
+        let record = (it.partition, it.record.offset.0);
+        count("shared records finished", 1);
+        if *finished.lock().entry(record).or_default().get_or_insert_with(Instant::now) < asked_at {
+            client.history.violated(format!("the finished record {record:?} was delivered again"));
+        }
+    }
+}
+
+async fn is_drained(client: &Client, admin: &Admin, finished: &Finished, partitions: usize) -> bool {
+    let starts = admin.share_group_offsets(GROUP).await.unwrap_or_default();
+    if starts.values().filter(|at| at.unfinished == Some(0)).count() < partitions {
+        return false;
+    }
+    let mut records =
+        starts.iter().flat_map(|((_, index), at)| (0..at.offset.0).map(|offset| (*index, offset)));
+    if let Some(skipped) = records.find(|record| !finished.lock().contains_key(record)) {
+        client.history.violated(format!("the share group has skipped the record {skipped:?}"));
+    }
+    true
+}
