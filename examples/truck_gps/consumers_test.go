@@ -3,8 +3,11 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 func TestOwnershipFollowsTheRebalances(t *testing.T) {
@@ -74,20 +77,16 @@ func TestSilentTrucksGoOffTheBoard(t *testing.T) {
 	}
 }
 
-func TestATruckIsReportedOnceUntilItIsSlowAgain(t *testing.T) {
-	watch := speedWatch{limitKmh: 100, over: map[string]bool{}}
-	var reported []bool
-	for _, speed := range []float64{90, 101, 105, 100, 102} {
-		reported = append(reported, watch.tooFast(Position{Truck: "truck-0001", SpeedKmh: speed}))
-	}
-	want := []bool{false, true, false, false, true}
-	for i := range want {
-		if reported[i] != want[i] {
-			t.Fatalf("reported %v, want %v", reported, want)
+func TestNotificationReportsSpeedingAndRejectsWhatIsNoPosition(t *testing.T) {
+	for value, want := range map[string]string{
+		`{"truck": "truck-0001", "speed_kmh": 100}`: "",
+		`{"truck": "truck-0001", "speed_kmh": 101}`: "notification",
+		`nonsense`: "rejected",
+	} {
+		line, verdict := judge(&kgo.Record{Value: []byte(value)}, 100)
+		if word, _, _ := strings.Cut(line, " "); word != want || (verdict == kgo.AckReject) != (want == "rejected") {
+			t.Errorf("%s: %q and %v, want %q", value, line, verdict, want)
 		}
-	}
-	if !watch.tooFast(Position{Truck: "truck-0002", SpeedKmh: 120}) {
-		t.Fatal("another truck is not reported")
 	}
 }
 

@@ -2,7 +2,7 @@
 //
 //	truck-gps trucks         sends the positions of a fleet to the topic truck_gps, keyed by truck id
 //	truck-gps dashboard      consumer group "dashboard": shows how the fleet moves
-//	truck-gps notification   consumer group "notification": tells who drives too fast
+//	truck-gps notification   share group "notification": tells who drives too fast
 //
 // The brokers are found through KAFKA_BOOTSTRAP_SERVERS (default localhost:9092).
 package main

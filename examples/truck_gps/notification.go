@@ -9,35 +9,55 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// notification tells when a truck goes over the limit, once until it is below again.
+// notification reports every position over the speed limit.
+//
+// A position needs no other position for that, so the members form a share group: the brokers hand each record to one
+// of them, however many members and partitions there are. A record that a member does not acknowledge goes to another.
 func notification(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("notification", flag.ContinueOnError)
 	limit := flags.Float64("limit", 100, "speed in km/h above which to tell")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	watch := speedWatch{limitKmh: *limit, over: map[string]bool{}}
-	return consume(ctx, "notification", func(record *kgo.Record) {
-		position, err := parsePosition(record.Value)
-		if err != nil {
-			fmt.Fprintf(os.Stderr, "notification: partition=%d offset=%d: %v\n", record.Partition, record.Offset, err)
-			return
+	client, err := kgo.NewClient(
+		kgo.SeedBrokers(bootstrapServers()...),
+		kgo.ClientID("notification"),
+		kgo.ShareGroup("notification"),
+		kgo.ConsumeTopics(topic),
+		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)),
+	)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for handled := 0; ; {
+		fetches := client.PollFetches(ctx)
+		if ctx.Err() != nil {
+			return nil
 		}
-		if watch.tooFast(position) {
-			fmt.Printf("notification %s limit=%.0f partition=%d offset=%d\n", position, *limit, record.Partition, record.Offset)
-		}
-	})
+		fetches.EachError(func(topic string, partition int32, err error) {
+			fmt.Fprintf(os.Stderr, "notification: %s-%d: %v\n", topic, partition, err)
+		})
+		fetches.EachRecord(func(record *kgo.Record) {
+			line, verdict := judge(record, *limit)
+			fmt.Print(line)
+			record.Ack(verdict)
+			if handled++; handled%100 == 1 {
+				fmt.Printf("worked group=notification member=%s records=%d\n", memberName(), handled)
+			}
+		})
+	}
 }
 
-// speedWatch remembers which trucks are over the limit.
-type speedWatch struct {
-	limitKmh float64
-	over     map[string]bool
-}
-
-// tooFast is true for the first position of a truck that is over the limit.
-func (w speedWatch) tooFast(position Position) bool {
-	before := w.over[position.Truck]
-	w.over[position.Truck] = position.SpeedKmh > w.limitKmh
-	return w.over[position.Truck] && !before
+// judge returns the line to print for a record, if any. A record that is no position is rejected: no member could use it.
+func judge(record *kgo.Record, limitKmh float64) (string, kgo.AckStatus) {
+	place := fmt.Sprintf("partition=%d offset=%d", record.Partition, record.Offset)
+	switch position, err := parsePosition(record.Value); {
+	case err != nil:
+		return fmt.Sprintf("rejected %s: %v\n", place, err), kgo.AckReject
+	case position.SpeedKmh > limitKmh:
+		return fmt.Sprintf("notification %s limit=%.0f %s\n", position, limitKmh, place), kgo.AckAccept
+	default:
+		return "", kgo.AckAccept
+	}
 }

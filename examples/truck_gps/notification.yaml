@@ -1,4 +1,4 @@
-# The group "notification": reads the same records, independently of the dashboard.
+# The share group "notification": reads the same records, independently of the dashboard.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -188,10 +188,26 @@ delete_an_owner() {
   fail "no idle member took over"
 }
 
-other_group_is_untouched() {
-  section "The group notification reads the same records, untouched by all that"
-  wait_until 30 "the notification service owns all partitions" group_is_shared_out notification 1
-  print_owners notification
+# Every line in which the first member says what it owns has the partition that it still has.
+first_member_read_on() {
+  local kept
+  kept=$(owners dashboard | awk -v pod="$1" '$1 == pod { gsub(/[][]/, "", $2); print $2 }')
+  [[ -z $(k logs "$1" | sed -n 's/^owned .*partitions=//p' | sed -n '/[0-9]/,$p' | grep -vw "${kept:-none}") ]] ||
+    fail "$1 has given up partition $kept in between"
+  say "$1 has read partition $kept throughout: members pause only the partitions that move."
+}
+
+workers() {
+  k logs -l app.kubernetes.io/name=notification --tail=-1 --max-log-requests=30 --ignore-errors 2>/dev/null |
+    awk '/^worked / { sub(/^member=/, "", $3); print $3 }' | sort -u
+}
+all_work() { [[ $(workers | wc -l) == "$1" ]]; }
+
+share_the_work() {
+  section "A share group: 12 members work on $partitions partitions, and none is idle"
+  shown k scale deployment/notification --replicas=12
+  wait_until 120 "each of 12 members gets records" all_work 12
+  workers | sed 's/$/  works/' | indent
 }
 
 refuse_decrease() {
@@ -231,11 +247,13 @@ start_afresh
 make_cluster
 start_example
 show_picture 1 "one member owns all partitions"
+first_member=$(live_pods dashboard)
 show_picture 4 "fewer members than partitions, some own several"
 show_picture 10 "as many members as partitions, each owns one"
 show_picture 12 "more members than partitions, two are idle"
+first_member_read_on "$first_member"
 delete_an_owner
-other_group_is_untouched
+share_the_work
 refuse_decrease
 go_on
 printf '\nThe demo held in %d s.\n' $((SECONDS - started))
