@@ -3,6 +3,7 @@
 mod cluster;
 mod console;
 mod consume;
+mod groups;
 mod latency;
 mod process;
 mod produce;
@@ -42,6 +43,9 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("transactions", transactions::producers),
     ("copies", transactions::copies),
     ("recovery", transactions::recovery),
+    ("rebalances", groups::rebalances),
+    ("sharing", groups::sharing),
+    ("members", groups::members),
     ("tls", security::tls),
     ("logins", security::logins),
     ("rules", security::rules),

@@ -36,6 +36,8 @@ pub(crate) const KAFKA_JVM: &[&str] = &[
 const SETTINGS: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
     inter.broker.listener.name=PLAINTEXT\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=5\n\
     transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+    share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
+    group.consumer.min.session.timeout.ms=12000\n\
     group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=1000\n";
 
 /// Whose process.
