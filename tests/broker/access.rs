@@ -258,7 +258,12 @@ impl Stage {
                 let given: Vec<_> =
                     call.needs.iter().filter(|need| Some(*need) != lacking).copied().collect();
                 self.allow(&given).await;
-                let answer = self.ask_until(&call, lacking.is_some()).replace(&self.there.to_string(), "ID");
+                // In this API Kafka reveals the id of a topic that it refuses.
+                let id =
+                    if call.key == AlterShareGroupOffsetsRequest::KEY { Uuid::nil() } else { Uuid::max() };
+                let answer = self
+                    .ask_until(&call, lacking.is_some())
+                    .replace(&self.there.to_string(), &id.to_string());
                 let case = format!("{at:03} {} without {lacking:?}", call.name);
                 if call.is_refused(&answer) != lacking.is_some() {
                     wrong.push(format!("{:?}: {case}: {answer}", self.broker.flavor()));

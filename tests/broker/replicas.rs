@@ -138,6 +138,8 @@ fn registration(cluster_id: ByteString) -> BrokerRegistrationRequest {
         ("kraft.version", 0, 1),
         ("eligible.leader.replicas.version", 0, 1),
         ("transaction.version", 0, 2),
+        ("group.version", 0, 1),
+        ("share.version", 0, 1),
     ];
     let feature = |(name, min, max): (&str, i16, i16)| Feature {
         name: name.into(),

@@ -32,7 +32,9 @@ async fn partition_on_its_way_to_another_member_is_shown() {
         (&json!("consumer"), vec![json!(3), json!(2)])
     );
     assert_eq!(column(&page["partitions"], "/next_member"), [json!(null), json!("<b>")]);
-    assert!(stage.visitor.get("group?id=readers").body.contains("moves to <code>&lt;b&gt;</code>"));
+    let html =
+        milena_tests::http::ask(&stage.visitor.address, "GET /group?id=readers", "", b"").unwrap().body;
+    assert!(html.contains("moves to <code>&lt;b&gt;</code>"), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

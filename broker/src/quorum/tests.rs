@@ -87,7 +87,9 @@ async fn a_new_directory_becomes_a_cluster_of_one() {
         image.features().iter().map(|(n, l)| (n.to_string(), *l)).collect::<Vec<_>>(),
         [
             ("eligible.leader.replicas.version".into(), 1),
+            ("group.version".into(), 1),
             ("metadata.version".into(), 30),
+            ("share.version".into(), 1),
             ("transaction.version".into(), 2)
         ]
     );
@@ -262,7 +264,7 @@ async fn a_directory_formatted_for_more_than_kafka_knows_is_refused_and_left_alo
 #[tokio::test(flavor = "multi_thread")]
 async fn levels_that_are_not_built_are_kept() {
     let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
-    let levels = [("group.version", 1), ("metadata.version", 30), ("transaction.version", 2)];
+    let levels = [("metadata.version", 30), ("streams.version", 1), ("transaction.version", 2)];
     formatted(&disk, &levels);
     for _ in 0..2 {
         let quorum = start(&config, &disk).await;

@@ -89,7 +89,7 @@ fn every_beginning_of_a_name_is_found() {
         let mut rules = Rules::default();
         kept.iter().for_each(|name| rules.add(&record(&format!("allow User:a read topic {name}~"))));
         for name in ["abcd", "abcde", "ab", "äbc", "c", "abzzz"] {
-            let found = covering(&rules.by_place, &"User:a".into(), Kind::Topic, &name.into()).count();
+            let found = rules.by_place.covering(&"User:a".into(), Kind::Topic, name).count();
             let expected = kept.iter().filter(|kept| name.starts_with(**kept)).count();
             assert_eq!(found, expected, "{name} among {kept:?}");
         }

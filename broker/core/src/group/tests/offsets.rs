@@ -135,7 +135,7 @@ fn what_was_never_committed_is_none_and_no_error() {
         topics,
         requires_stable: false,
     }));
-    assert_eq!(reply, Reply::Fetch(vec![none]));
+    assert_eq!(reply, Reply::Fetch(Ok(vec![none])));
 }
 
 #[test]
