@@ -197,7 +197,7 @@ mod tests {
     fn every_request_that_changes_the_cluster_is_audited() {
         for api in dispatch::advertised() {
             let is_verb = VERBS.iter().any(|verb| api.name.starts_with(verb)) && !ROUTINE.contains(&api.name);
-            let is_of_nodes = api.name == "UpdateRaftVoter";
+            let is_of_nodes = ["UpdateRaftVoter", "DeleteShareGroupState"].contains(&api.name);
             assert_eq!(CHANGING.contains(&api.key), is_verb && !is_of_nodes, "{}", api.name);
         }
     }

@@ -131,6 +131,8 @@ impl Shape {
             ("log.cleaner.enable", "false".to_owned()),
             ("default.replication.factor", replicas.clone()),
             ("offsets.topic.replication.factor", replicas.clone()),
+            ("share.coordinator.state.topic.replication.factor", replicas.clone()),
+            ("share.coordinator.state.topic.min.isr", "2".to_owned()),
             ("transaction.state.log.replication.factor", replicas),
             ("transaction.state.log.num.partitions", "2".to_owned()),
             ("transaction.state.log.min.isr", "2".to_owned()),

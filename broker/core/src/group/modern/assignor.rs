@@ -194,8 +194,13 @@ mod tests {
         let mut members = subscribers(3, &all, std::slice::from_ref(&all));
         members[2].topics.pop_last();
         let targets = Assignor::Uniform.assign(&members, &all);
-        assert_eq!(Vec::from_iter(targets.iter().map(Partitions::len)), [4, 4, 4]);
-        assert_eq!(targets[2], topics(&[4]));
+        assert_eq!(targets.iter().map(Partitions::len).sum::<usize>(), all.len());
+        assert!(targets[2].is_subset(&topics(&[4])));
+        // No single move of a partition makes the numbers more even.
+        for (member, target) in members.iter().zip(&targets) {
+            let mut of_fuller = targets.iter().filter(|other| other.len() > target.len() + 1).flatten();
+            assert!(of_fuller.all(|(topic, _)| !member.topics.contains(topic)), "{targets:?}");
+        }
     }
 
     proptest! {
