@@ -1,5 +1,5 @@
 //! A directory that Apache Kafka formatted by its own defaults: with transactions, one of them open, and with the consumer
-//! protocol, share and streams groups, which are not built here. It is served as far as it can be, the rest is kept, and Apache
+//! protocol, share groups, and streams groups, which are not built here. It is served as far as it can be, the rest is kept, and Apache
 //! Kafka goes on with all of it.
 
 use std::collections::BTreeMap;

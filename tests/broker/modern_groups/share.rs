@@ -280,8 +280,9 @@ fn isolation(stage: &Stage) {
         });
         let producer = (ProducerId(begun.producer_id), ProducerEpoch(begun.producer_epoch));
         stage.ask_at(12, &transactional::produce("writer", "decided", producer, 0));
-        end.into_iter()
-            .for_each(|is_commit| drop(stage.ask(&transactional::end("writer", producer, is_commit))));
+        if let Some(is_commit) = end {
+            stage.ask(&transactional::end("writer", producer, is_commit));
+        }
     }
     stage.set_start("committed", ("decided", 0), -1);
     let member = Member { topic_id: stage.id("decided"), ..stage.member("committed", "a") };

@@ -26,7 +26,7 @@ fn read(data: &[u8]) {
     }
     let pairs = entries.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let _ = topic::validate(pairs.clone());
-    let _ = group::validate(pairs.clone());
+    let _ = group::validate(pairs.clone(), &properties);
     let _ = client_metrics::validate(pairs);
     resolve(&properties, &stored);
 }
