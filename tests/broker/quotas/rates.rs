@@ -96,13 +96,11 @@ fn beside<T>(clients: usize, client: impl Fn(&AtomicBool) + Sync, watch: impl Fn
     })
 }
 
-/// The time that handlers have spent on Produce requests, in percent of a second.
-fn time_of_produce(broker: &TestBroker) -> f64 {
+/// A metric of seconds, in percent of a second.
+fn time_of(broker: &TestBroker, series: &str) -> f64 {
     let page = broker.metrics().unwrap();
-    let sum = "milena_request_local_time_seconds_sum{api=\"Produce\"} ";
-    page.lines()
-        .find_map(|line| line.strip_prefix(sum))
-        .map_or(0.0, |sum| sum.parse::<f64>().unwrap() * 100.0)
+    let seconds = page.lines().find_map(|line| line.strip_prefix(series)?.rsplit(' ').next());
+    seconds.map_or(0.0, |seconds| seconds.parse::<f64>().unwrap() * 100.0)
 }
 
 #[test]
@@ -116,8 +114,13 @@ fn requests_are_held_to_their_time() {
             client.produce(50_000);
         }
     };
+    let charged = || time_of(&broker, "milena_client_request_time_seconds_total{");
     // A request may take a tenth of a second on a busy machine.
-    beside(2, busy, || assert_holds(&broker, LIMIT, 20.0, || time_of_produce(&broker)));
+    beside(2, busy, || assert_holds(&broker, LIMIT, 20.0, charged));
+    // The quota covers the handlers, and the reads and writes of the connection.
+    let handled = time_of(&broker, "milena_request_local_time_seconds_sum{api=\"Produce\"}");
+    eprintln!("handlers took {handled:.0} of {:.0}", charged());
+    assert!(handled > 0.0 && handled <= charged() * 1.05 + 20.0, "{handled} of {}", charged());
 }
 
 #[test]
