@@ -14,6 +14,7 @@ use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource,
 use milena_protocol::messages::{FindCoordinatorRequest, IncrementalAlterConfigsRequest, ListGroupsRequest};
 use milena_tests::{frame, paths, within};
 
+use super::process::MIB;
 use super::{Bench, measure};
 use crate::report::Goal;
 use crate::server::Server;
@@ -112,7 +113,7 @@ pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
 fn crowd(server: Server) -> anyhow::Result<[f64; 4]> {
     const ROUNDS: usize = 10;
     server.create_topic("crowd", 20)?;
-    let resident = |server: &Server| server.memory().map(|memory| memory.anonymous + memory.file);
+    let resident = |server: &Server| server.memory().map(|memory| (memory.anonymous + memory.file) / MIB);
     let idle = resident(&server)?;
     let find = FindCoordinatorRequest { coordinator_keys: vec!["crowd".into()], ..Default::default() };
     frame::exchange(&mut frame::connect(&server.address)?, 6, &find)?;
