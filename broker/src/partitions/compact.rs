@@ -153,9 +153,8 @@ mod tests {
 
     #[test]
     fn throttled_cleaning_takes_its_time_and_stops_at_once() {
-        let mut throttle = Throttle { started: Instant::now(), bytes: 0.0, bytes_per_second: 100_000.0 };
-        let stop = CancellationToken::new();
-        let started = Instant::now();
+        let (started, stop) = (Instant::now(), CancellationToken::new());
+        let mut throttle = Throttle { started, bytes: 0.0, bytes_per_second: 100_000.0 };
         assert!((0..10).all(|_| throttle.spend(1_000, &stop)));
         assert!(started.elapsed() >= Duration::from_millis(100));
         stop.cancel();
