@@ -69,7 +69,7 @@ impl Deadlines {
         Some(timer)
     }
 
-    #[cfg(test)]
+    /// When `timer` is due, if it runs.
     pub(super) fn at(&self, timer: &Timer) -> Option<Timestamp> {
         self.by_timer.get(timer).map(|at| at.plus_ms(self.ahead_ms))
     }

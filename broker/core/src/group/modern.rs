@@ -113,6 +113,8 @@ pub(super) struct Notes {
     /// The state epoch of the last attempt to initialize share partitions, while it runs.
     attempt: Option<i32>,
     next_attempt_at: Timestamp,
+    /// The earliest end of a session at the last look, and whether it was less than a heartbeat interval away then.
+    first_expiry: (Timestamp, bool),
 }
 
 /// A group.

@@ -21,7 +21,7 @@ pub(super) const INITIAL_DELAY_MS_MIN: i32 = 5;
 pub(super) const GROUPS_MAX: usize = 200_000;
 /// Members of one consumer group, whatever `group.consumer.max.size` says.
 pub(super) const MEMBERS_MAX: usize = 100_000;
-/// The heartbeat interval of a member that waits for partitions.
+/// The heartbeat interval of a member that waits for partitions or gives some up.
 pub(super) const WAITING_INTERVAL_MS: i32 = 250;
 /// Ids of one group that were given out and not used yet (KIP-394); each expires with its session timeout.
 pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;

@@ -2,8 +2,8 @@
 //!
 //! Differences from Kafka's `GroupMetadataManager`:
 //!
-//! - A member that waits for partitions gets a short heartbeat interval. In Kafka a free partition waits up to five seconds for
-//!   the next heartbeat of its new owner.
+//! - The heartbeat interval is short while a member waits for partitions or gives some up, and it ends just after the session of
+//!   a silent member. In Kafka a free partition waits up to five seconds for the next heartbeat of its new owner.
 //! - A static member may repeat its first heartbeat. Kafka answers UNRELEASED_INSTANCE_ID, which ends the client.
 
 use std::sync::Arc;
@@ -112,16 +112,19 @@ fn stay(draft: &mut Draft, turn: &mut Turn<'_>, beat: &MemberHeartbeat) -> Resul
         MemberState::Unrevoked => turn.deadlines.set(timer, revoked_by),
         MemberState::Stable | MemberState::Unreleased => turn.deadlines.cancel(&timer),
     }
-    let is_waiting = current.state == MemberState::Unreleased
+    let is_waiting = current.state != MemberState::Stable
         || group.epoch > group.target_epoch
         || draft.notes.attempt.is_some()
         || unresolved.is_some()
         || group.members[id].pattern().is_some_and(|pattern| !group.patterns.contains_key(pattern));
     let is_news = request.member_epoch != before.current.epoch
         || !current.assigned.keys().eq(before.current.assigned.keys());
+    let change_in_ms =
+        if is_waiting { Some(0) } else { draft.expiry_within(turn, pace.heartbeat_interval_ms) };
+    let wanted_ms = change_in_ms.map_or(i32::MAX, |ms| ms.max(0).saturating_add(WAITING_INTERVAL_MS));
     Ok(Membership {
         epoch: current.epoch,
-        interval_ms: pace.heartbeat_interval_ms.min(if is_waiting { WAITING_INTERVAL_MS } else { i32::MAX }),
+        interval_ms: pace.heartbeat_interval_ms.min(wanted_ms),
         assignment: (is_full(beat) || is_news).then(|| current.assigned.keys().copied().collect()),
         unresolved,
         initialization,

@@ -1,7 +1,7 @@
 //! Members that go: they leave, an administrator removes them, or their time runs out.
 
 use bytestring::ByteString;
-use milena_protocol::ErrorCode;
+use milena_protocol::{ErrorCode, Timestamp};
 
 use super::{Draft, MemberState, ModernGroup, ModernType};
 use crate::group::Turn;
@@ -24,6 +24,19 @@ impl Draft {
         if !self.downgrade(turn) {
             self.update_epoch(turn);
         }
+    }
+
+    /// Milliseconds until the first session ends, if that is within `interval_ms`. Few calls have to look at all members.
+    pub(super) fn expiry_within(&mut self, turn: &Turn<'_>, interval_ms: i32) -> Option<i32> {
+        let near = |end: Timestamp| i32::try_from(end.ms_since(turn.now)).ok().filter(|ms| *ms < interval_ms);
+        let (end, was_near) = self.notes.first_expiry;
+        if end <= turn.now || near(end).is_some() && !was_near {
+            let sessions =
+                self.group.members.keys().map(|id| Timer::Session(self.group.id.clone(), id.clone()));
+            let end = sessions.filter_map(|session| turn.deadlines.at(&session)).min()?;
+            self.notes.first_expiry = (end, near(end).is_some());
+        }
+        near(self.notes.first_expiry.0)
     }
 }
 

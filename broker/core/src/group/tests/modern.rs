@@ -111,6 +111,22 @@ fn member_that_does_not_revoke_is_fenced_and_its_heir_asks_often() {
 }
 
 #[test]
+fn heir_of_a_silent_member_sends_a_heartbeat_when_its_session_has_ended() {
+    let (mut world, mut silent, mut heir) = (World::with_partitions(2), client("a"), client("b"));
+    world.consume(&mut silent).unwrap();
+    world.consume(&mut heir).unwrap();
+    assert_eq!(world.consume(&mut silent).unwrap().interval_ms, settings::WAITING_INTERVAL_MS, "it revokes");
+    world.consume(&mut silent).unwrap();
+    let (mut interval_ms, mut intervals) = (4_000, Vec::new());
+    while heir.owned.len() < 2 && intervals.len() < 20 {
+        world.pass_ms(interval_ms.into());
+        interval_ms = world.beat(ModernType::Consumer, &mut heir).unwrap().unwrap().interval_ms;
+        intervals.push(interval_ms);
+    }
+    assert_eq!(intervals, [&[5_000; 8][..], &[1_000 + settings::WAITING_INTERVAL_MS, 5_000]].concat());
+}
+
+#[test]
 fn offsets_of_a_consumer_group_expire_when_no_member_subscribes() {
     let mut world = World::with(GroupSettings {
         offsets_retention_ms: 1,
