@@ -101,7 +101,9 @@ impl Inner {
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
             has_topic_id: found.is_some() && !is_other,
         })?;
-        if found.is_none() || is_other {
+        // The end of the machine may have taken the line of a log that no checkpoint lists yet.
+        let is_listed = known.high_watermark.is_some() || home.were_made.contains(&(topic.id, index));
+        if found.is_none() || is_other || !is_listed {
             home.made.add(&*self.disk, &home.folder, (topic.id, index))?;
         }
         partition.resume_cleaning(known.cleaned_to.unwrap_or(Offset::NONE));

@@ -59,7 +59,7 @@ pub(crate) struct LogDir {
     missing: Mutex<Option<BTreeSet<PartitionKey>>>,
     /// Logs that were made since the notes were written: by this run, and by the last one.
     pub(super) made: Made,
-    were_made: BTreeSet<Key>,
+    pub(super) were_made: BTreeSet<Key>,
 }
 
 impl LogDir {

@@ -35,7 +35,7 @@ impl Made {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a log that was just made.
+    /// Adds a log that neither file lists.
     pub(super) fn add(&self, disk: &dyn Disk, folder: &Path, log: Key) -> Result<(), StorageError> {
         let path = folder.join(NAME);
         let written = self.write(disk, &path, log);
@@ -48,8 +48,10 @@ impl Made {
             Some(opened) => opened,
             None => {
                 let file = disk.open(path, Open::Create)?;
+                // The end of the machine may have torn the last line.
                 let end = file.len()?;
-                (file, end)
+                file.write_all_at(&[b"\n"], end)?;
+                (file, end + 1)
             }
         };
         let line = format!("{} {}\n", topic.0, index.0);

@@ -108,3 +108,17 @@ async fn log_that_was_made_a_moment_ago_is_lost_unless_the_machine_has_ended_sin
         assert_eq!(reported(&partitions), expected, "{survival:?}");
     }
 }
+
+#[tokio::test]
+async fn log_whose_line_was_torn_by_a_loss_of_power_is_listed_again() {
+    let (disk, image, second) = (MemDisk::new(), mk_image(&IDS), Path::new(FOLDERS[1]));
+    drop(open(&disk, &image, &[]).await);
+    disk.open(&second.join(".milena_made"), milena_storage::Open::Create).unwrap().set_len(9).unwrap();
+    drop(open(&disk, &image, &[]).await);
+    for folder in FOLDERS {
+        Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(folder)).unwrap();
+    }
+    disk.remove_dir_all(&second.join(format!("{TOPIC}-1"))).unwrap();
+    let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);
+    assert_eq!(reported(&open(&disk, &image, &[]).await), [(1, LOST)]);
+}
