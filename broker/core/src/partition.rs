@@ -174,6 +174,12 @@ impl Replica {
         self.producers.recall(header);
     }
 
+    /// Finds the transactions whose markers are not committed among the batches before a snapshot; the oldest come first.
+    pub fn recall_endings(&mut self, headers: &[BatchHeader]) {
+        self.producers.recall_endings(headers);
+        self.producers.committed(self.high_watermark);
+    }
+
     /// Takes in a batch that is in the log already. `now` counts as the time its producer was last seen. Yields the
     /// transaction that it ends.
     pub fn replay(&mut self, header: &BatchHeader, now: Timestamp) -> Option<Ended> {

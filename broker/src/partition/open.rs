@@ -48,7 +48,7 @@ pub(crate) struct Opened<'a> {
 /// Bytes of a log's active segment from which on a checkpoint syncs it, so that a crash makes the next start read less. A
 /// log that grew by as much since the last checkpoint is left alone: producers would wait for the disk meanwhile.
 const CHECKPOINT_BYTES: u32 = 16 << 20;
-/// Offsets at the end of a log where retries of batches are looked for that no snapshot told of.
+/// Offsets at the end of a log that are searched for the batches and the ends of transactions that a snapshot lacks.
 const RECALLED_OFFSETS: i64 = 100_000;
 
 impl Partition {
@@ -68,8 +68,8 @@ impl Partition {
         }
         let mut replica =
             Replica::new(opened.node_id, log.end_offset(), replica_rules(&opened.config, opened.lag_ms_max));
-        restore_producers(&log, &mut replica, now)?;
         replica.restore_high_watermark(opened.high_watermark.unwrap_or_default().max(log.start_offset()));
+        restore_producers(&log, &mut replica, now)?;
         let progress = Progress {
             high_watermark: replica.high_watermark(),
             last_stable_offset: replica.last_stable_offset(),
@@ -237,6 +237,9 @@ pub(super) fn restore_producers(
     // that was deleted meanwhile.
     let first = log.segments().first().map_or(log.start_offset(), |segment| segment.base_offset);
     let (from, entries) = log.producer_snapshot()?.unwrap_or((first, Vec::new()));
+    if replica.high_watermark() < from && entries.iter().any(|entry| entry.coordinator_epoch >= 0) {
+        replica.recall_endings(&producer_batches_before(log, from)?);
+    }
     for entry in entries {
         let batch = BatchMetadata {
             last_sequence: entry.last_sequence,
@@ -261,11 +264,15 @@ pub(super) fn restore_producers(
 
 /// Brings back, from the end of the log, the batches that a snapshot does not hold.
 pub(super) fn recall_batches(log: &Log, replica: &mut Replica) -> Result<(), StorageError> {
-    let from = (log.end_offset() + -RECALLED_OFFSETS).max(log.start_offset());
-    let mut headers = Vec::new();
-    log.headers_from(from, |header| headers.extend(header.has_producer_id().then_some(*header)))?;
-    headers.iter().rev().for_each(|header| replica.recall(header));
+    producer_batches_before(log, log.end_offset())?.iter().rev().for_each(|header| replica.recall(header));
     Ok(())
+}
+
+fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
+    let (from, mut headers) = ((end + -RECALLED_OFFSETS).max(log.start_offset()), Vec::new());
+    let is_wanted = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
+    log.headers_from(from, |header| headers.extend(is_wanted(header).then_some(*header)))?;
+    Ok(headers)
 }
 
 /// Takes in what the marker of a transaction says: who wrote it, and whether it is an abort, which belongs into an index that a

@@ -29,10 +29,21 @@ pub(crate) fn mk_partition(disk: &MemDisk, change: impl Fn(&mut TopicConfig)) ->
 }
 
 fn open(disk: &MemDisk, change: impl Fn(&mut TopicConfig), opening: Opening) -> Arc<Partition> {
+    let partition = open_unled(disk, change, opening, None);
+    lead(&partition, 0, &[1]);
+    Arc::new(partition)
+}
+
+fn open_unled(
+    disk: &MemDisk,
+    change: impl Fn(&mut TopicConfig),
+    opening: Opening,
+    high_watermark: Option<Offset>,
+) -> Partition {
     let mut config = MetadataImage::default().topic_config(NodeId(1), "truck_gps", &Properties::default());
     change(&mut config);
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let partition = Partition::open(Opened {
+    Partition::open(Opened {
         disk: &disk,
         folder: Path::new("/data/truck_gps-0"),
         node_id: NodeId(1),
@@ -42,14 +53,12 @@ fn open(disk: &MemDisk, change: impl Fn(&mut TopicConfig), opening: Opening) -> 
         traffic: Arc::default(),
         config: Arc::new(config),
         opening,
-        high_watermark: None,
+        high_watermark,
         dir: Arc::new(LogDir::new(Path::new("/data"), Uuid::nil(), StorageMetrics::default())),
         lag_ms_max: 30_000,
         has_topic_id: false,
     })
-    .unwrap();
-    lead(&partition, 0, &[1]);
-    Arc::new(partition)
+    .unwrap()
 }
 
 pub(crate) fn lead(partition: &Partition, epoch: i32, replicas: &[i32]) {
@@ -380,6 +389,41 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
     let ended = mk_partition(&disk.crash(Survival::All), |_| {});
     let all = [(2, 1), (3, 2), (4, 5)].map(|(producer, offset)| (ProducerId(producer), Offset(offset)));
     assert_eq!(seen(&ended, true), (8, 8, all.to_vec()));
+}
+
+#[test]
+fn transaction_whose_marker_is_not_committed_stays_unstable_after_a_stop() {
+    let disk = MemDisk::new();
+    let written = mk_partition(&disk, |_| {});
+    written.append(&of_transaction(1, None), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+    let marker =
+        AppendOrigin::Marker(milena_core::partition::Marker { coordinator_epoch: 0, has_own_epoch: false });
+    written.append(&of_transaction(1, Some(ControlRecordType::Commit)), marker, LeaderEpoch(0)).unwrap();
+    written.close().unwrap();
+    for (committed, stable) in [(1, 0), (2, 2)] {
+        let opening = Opening { clean: true, ..Opening::default() };
+        let opened = open_unled(&disk, |_| {}, opening, Some(Offset(committed)));
+        assert_eq!(opened.progress().last_stable_offset, Offset(stable));
+    }
+}
+
+#[test]
+fn fenced_producer_does_not_displace_the_guard_of_its_successor() {
+    let partition = mk_partition(&MemDisk::new(), |_| {});
+    let (id, fenced, successor) = (ProducerId(7), ProducerEpoch(0), ProducerEpoch(1));
+    let guard = partition.guard((id, successor), 0).unwrap();
+    let stale = partition.guard((id, fenced), 0).unwrap();
+    let produce = |epoch, guard| {
+        let mut batch = BatchBuilder::default().producer(id, epoch, 0).transactional();
+        batch.push(NewRecord { timestamp: now(), ..NewRecord::default() });
+        let transaction = TransactionTerms { guard, is_unchecked: false, ..UNCHECKED };
+        let produced =
+            partition.produce(batch.build().into_bytes(), ProduceTerms { transaction, ..ACKS_ALL });
+        produced.map(drop).map_err(|rejection| rejection.code)
+    };
+    assert_eq!(produce(successor, stale), Err(ErrorCode::InvalidTxnState));
+    assert_eq!(produce(successor, guard), Ok(()));
+    assert_eq!(produce(fenced, stale), Err(ErrorCode::InvalidProducerEpoch));
 }
 
 #[test]

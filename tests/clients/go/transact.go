@@ -209,10 +209,15 @@ func (t *transactor) copySession(running context.Context, number int, ends map[i
 		if err := session.Begin(); err != nil {
 			return err
 		}
+		var copies []*kgo.Record
 		fetches.EachRecord(func(record *kgo.Record) {
 			value := fmt.Appendf(nil, "%d %d", record.Partition, record.Offset)
-			session.Produce(context.Background(), &kgo.Record{Topic: t.copies, Partition: record.Partition, Value: value}, nil)
+			copies = append(copies, &kgo.Record{Topic: t.copies, Partition: record.Partition, Value: value})
 		})
+		// franz-go would commit the offsets without the refused records. The next session aborts the transaction.
+		if err := session.ProduceSync(context.Background(), copies...).FirstErr(); err != nil {
+			return fmt.Errorf("copies are refused: %w", err)
+		}
 		isCommitted, err := session.End(context.Background(), kgo.TryCommit)
 		if err != nil {
 			return err

@@ -126,7 +126,8 @@ pub struct Producers {
     open: BTreeSet<(Offset, ProducerId)>,
     /// First offset and marker of transactions whose marker is not committed.
     ending: BTreeSet<(Offset, Offset)>,
-    guards: BTreeMap<ProducerId, Guard>,
+    /// By epoch too: a fenced producer that still sends must not displace the guard of its successor.
+    guards: BTreeMap<(ProducerId, ProducerEpoch), Guard>,
     last_guard: u64,
     /// Producers came from a snapshot, and batches of theirs may be in the log before those that are known.
     has_forgotten: bool,
@@ -135,7 +136,6 @@ pub struct Producers {
 /// Shows that nothing happened to a producer since its coordinator was asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Guard {
-    epoch: ProducerEpoch,
     number: u64,
     /// Of the batches that waited for the coordinator: none goes before the first, whose answer may have been lost.
     lowest_sequence: i32,
@@ -220,21 +220,20 @@ impl Producers {
         sequence: i32,
         now: Timestamp,
     ) -> Result<Option<u64>, ErrorCode> {
-        let (id, epoch) = producer;
         if self.is_old(producer) {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         if self.is_open(producer) {
             return Ok(None);
         }
-        if let Some(guard) = self.guards.get_mut(&id).filter(|guard| guard.epoch == epoch) {
+        if let Some(guard) = self.guards.get_mut(&producer) {
             guard.lowest_sequence = guard.lowest_sequence.min(sequence);
             return Ok(Some(guard.number));
         }
         self.last_guard += 1;
-        let guard = Guard { epoch, number: self.last_guard, lowest_sequence: sequence, since: now };
-        if self.guards.len() < GUARDS_MAX || self.guards.contains_key(&id) {
-            self.guards.insert(id, guard);
+        let guard = Guard { number: self.last_guard, lowest_sequence: sequence, since: now };
+        if self.guards.len() < GUARDS_MAX {
+            self.guards.insert(producer, guard);
         }
         Ok(Some(guard.number))
     }
@@ -259,17 +258,14 @@ impl Producers {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         let is_open = self.is_open(producer);
-        let is_guarded = || {
-            let guard = self.guards.get(&header.producer_id);
-            guard.is_some_and(|guard| guard.epoch == header.producer_epoch && Some(guard.number) == shown)
-        };
+        let is_guarded = || self.guards.get(&producer).is_some_and(|guard| Some(guard.number) == shown);
         let is_fine = if header.attributes.is_transactional() { is_open || is_guarded() } else { !is_open };
         if is_fine { Ok(()) } else { Err(ErrorCode::InvalidTxnState) }
     }
 
     /// Whether no earlier batch of the transaction is still to come.
     pub(super) fn check_first(&self, header: &BatchHeader) -> Result<(), ErrorCode> {
-        let guard = self.guards.get(&header.producer_id).filter(|guard| guard.epoch == header.producer_epoch);
+        let guard = self.guards.get(&(header.producer_id, header.producer_epoch));
         let is_first = guard.is_none_or(|guard| header.base_sequence <= guard.lowest_sequence);
         if is_first { Ok(()) } else { Err(ErrorCode::OutOfOrderSequenceNumber) }
     }
@@ -300,9 +296,24 @@ impl Producers {
             producer.coordinator_epoch = marker.coordinator_epoch;
         }
         // The next transaction may have begun to ask in the epoch of the marker.
-        let is_of_next = |guard: &Guard| marker.has_own_epoch && guard.epoch == header.producer_epoch;
-        if !self.guards.get(&header.producer_id).is_some_and(is_of_next) {
-            self.guards.remove(&header.producer_id);
+        let last = header.producer_epoch.0.saturating_sub(marker.has_own_epoch.into());
+        self.end_guards(header.producer_id, ProducerEpoch(last));
+    }
+
+    fn end_guards(&mut self, id: ProducerId, last: ProducerEpoch) {
+        self.guards.extract_if((id, ProducerEpoch(i16::MIN))..=(id, last), |_, _| true).for_each(drop);
+    }
+
+    /// Takes in the transactions that these batches of the log end. A snapshot does not hold them.
+    pub(super) fn recall_endings(&mut self, headers: &[BatchHeader]) {
+        let mut starts = BTreeMap::new();
+        for header in headers.iter().filter(|header| header.attributes.is_transactional()) {
+            if header.attributes.is_control() {
+                self.ending
+                    .extend(starts.remove(&header.producer_id).map(|start| (start, header.base_offset)));
+            } else {
+                starts.entry(header.producer_id).or_insert(header.base_offset);
+            }
         }
     }
 
@@ -399,17 +410,17 @@ impl Producers {
             self.bound();
             return start.map(|start| self.end(header.producer_id, start, base_offset));
         }
-        if header.attributes.is_transactional() {
-            self.guards.remove(&header.producer_id);
-            if producer.transaction_start.is_none() {
-                producer.transaction_start = Some(base_offset);
-                self.open.insert((base_offset, header.producer_id));
-            }
-        }
         if producer.batches.len() == BATCHES_KEPT_MAX {
             producer.batches.pop_front();
         }
         producer.batches.push_back(BatchMetadata::of(header, base_offset));
+        if header.attributes.is_transactional() {
+            if producer.transaction_start.is_none() {
+                producer.transaction_start = Some(base_offset);
+                self.open.insert((base_offset, header.producer_id));
+            }
+            self.end_guards(header.producer_id, header.producer_epoch);
+        }
         self.bound();
         None
     }
