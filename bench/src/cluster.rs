@@ -266,7 +266,7 @@ impl Node {
         Some(self.ask(12, &request).ok()?.topics.pop()?.partitions)
     }
 
-    fn knows_leaders(&self, topic: &str, leader: impl Fn(i32) -> i32) -> bool {
+    pub(crate) fn knows_leaders(&self, topic: &str, leader: impl Fn(i32) -> i32) -> bool {
         let is_led =
             |partition: &MetadataResponsePartition| partition.leader_id == leader(partition.partition_index);
         self.partitions(topic).is_some_and(|partitions| partitions.iter().all(is_led))

@@ -5,6 +5,7 @@ mod console;
 mod consume;
 mod groups;
 mod latency;
+mod members;
 mod process;
 mod produce;
 mod security;
@@ -45,7 +46,7 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("recovery", transactions::recovery),
     ("rebalances", groups::rebalances),
     ("sharing", groups::sharing),
-    ("members", groups::members),
+    ("members", members::members),
     ("tls", security::tls),
     ("logins", security::logins),
     ("rules", security::rules),
@@ -75,6 +76,13 @@ impl Bench {
         let start = |peer: &Peer| anyhow::Ok((*peer, Server::start(*peer, &data)?));
         let brokers = peers.iter().map(start).collect::<anyhow::Result<_>>()?;
         Ok(Self { data, report: Report::default(), brokers, topics: 0 })
+    }
+
+    /// Reports several measures that have no goals.
+    fn tell_all<const N: usize>(&mut self, what: &str, measures: [&str; N], results: &[(Peer, [f64; N])]) {
+        for (place, name) in measures.into_iter().enumerate() {
+            self.tell(&format!("{what}: {name}"), results, None, (|all: &[f64; N]| all[place], Goal::None));
+        }
     }
 
     /// Whom is measured.
