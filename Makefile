@@ -134,7 +134,7 @@ test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
 	cargo test --locked -p milena-tests --test monitoring -- --test-threads=1
 
 .PHONY: test-ecosystem
-test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams and the calls of Kafdrop
+test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of Kafdrop and the test suite of franz-go
 	@tests/kafka/install.sh ecosystem
 	cargo test --locked -p milena-tests --test ecosystem -- --test-threads=1
 

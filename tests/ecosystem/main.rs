@@ -18,6 +18,8 @@ use milena_tests::{Process, TestBroker, eventually, java, paths};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+mod franz_go;
+
 /// Connect takes half a minute to start on a small machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 const LINES: &str = "one\ntwo\nthree\n";
