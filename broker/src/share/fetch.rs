@@ -105,7 +105,7 @@ impl Fetch {
                 // The group has not initialized this partition.
                 Some(ErrorCode::InvalidRequest) => Some(Err(ErrorCode::UnknownServerError)),
                 Some(_) => Some(Err(ErrorCode::NotLeaderOrFollower)),
-                None if self.demand.records_max <= 0 => None,
+                None if self.demand.records_max <= 0 || self.bytes_max == 0 => None,
                 None => led.change(|state, now| self.take(led, state, now, is_first).transpose()).flatten(),
             };
             if let Some(Ok(Delivery { batches, acquired })) = &taken {
