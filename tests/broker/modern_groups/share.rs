@@ -182,6 +182,7 @@ fn deliveries(stage: &Stage) {
     let (a, b) = (stage.member("deliveries", "a"), stage.member("deliveries", "b"));
     stage.set_start(a.group, ("jobs", 0), 1);
     a.fetch(4);
+    assert_eq!(b.acquire(&ShareFetchRequest { max_bytes: 0, ..b.request(3) }), []);
     b.fetch(3);
     b.acknowledge(1, 1, &[ACCEPT]);
     for (first, last, types) in [
