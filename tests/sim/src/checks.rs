@@ -40,6 +40,8 @@ pub(crate) struct Checks {
     leaders: BTreeMap<(Key, LeaderEpoch), usize>,
     /// By process, replica and epoch.
     high_watermarks: BTreeMap<(usize, u64, Key), (LeaderEpoch, Offset)>,
+    /// By process, at the last step.
+    replicas: BTreeMap<(usize, u64), Vec<Replica>>,
     images: BTreeMap<Offset, Arc<MetadataImage>>,
     committed: BTreeMap<(usize, u64), Offset>,
     in_sync: BTreeMap<Key, (i32, usize)>,
@@ -64,7 +66,13 @@ impl Checks {
             if let Some(newest) = self.image(node, &sight.image(), history) {
                 self.fencing.image(nodes, &newest);
             }
-            self.replicas(node, &sight, history, places);
+            let replicas = sight.replicas();
+            self.transactions.stable(node, &replicas, history, written);
+            // Few steps change a replica.
+            if self.replicas.get(&(node.id, node.process)) != Some(&replicas) {
+                self.replicas(node, &replicas, history, places);
+                self.replicas.insert((node.id, node.process), replicas);
+            }
         }
     }
 
@@ -134,8 +142,8 @@ impl Checks {
         }
     }
 
-    fn replicas(&mut self, node: &Node, sight: &Sight, history: &History, places: &[Place]) {
-        for replica in sight.replicas() {
+    fn replicas(&mut self, node: &Node, replicas: &[Replica], history: &History, places: &[Place]) {
+        for replica in replicas {
             let (key, epoch) = ((replica.topic_id, replica.index), replica.leader_epoch);
             let high_watermark = replica.high_watermark;
             let seen = (epoch, high_watermark);

@@ -26,40 +26,34 @@ const LOOK: u64 = 500;
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
     steps: u64,
-    stable: BTreeMap<Place, (Offset, Offset)>,
+    /// High watermark and last stable offset, by the number of the place.
+    stable: BTreeMap<usize, (Offset, Offset)>,
 }
 
 impl Invariants {
     /// After a step.
     pub(crate) fn step(&mut self, nodes: &[Node], history: &History, places: &[Place]) {
         self.steps += 1;
-        self.stable(nodes, history, places);
         if self.steps.is_multiple_of(LOOK) {
             open(nodes, history, places);
         }
     }
 
-    fn stable(&mut self, nodes: &[Node], history: &History, places: &[Place]) {
-        for node in nodes {
-            let led = node.sight().into_iter().flat_map(|sight| sight.replicas()).filter(|it| it.is_leader);
-            for replica in led {
-                let place = (replica.topic.to_string(), replica.index.0);
-                if !places.contains(&place) {
-                    continue;
-                }
-                let now = (replica.high_watermark, replica.last_stable_offset);
-                let known = self.stable.entry(place).or_insert(now);
-                if now.0 < known.0 {
-                    continue;
-                }
-                if now.1 < known.1 {
-                    let (id, topic, index) = (node.id, &replica.topic, replica.index.0);
-                    history.violated(format!(
-                        "node {id}: {topic}-{index} is stable up to {now:?}, was {known:?}"
-                    ));
-                }
-                *known = now;
+    /// After a step, for the replicas of each node.
+    pub(crate) fn stable(&mut self, node: &Node, replicas: &[Replica], history: &History, places: &[Place]) {
+        for replica in replicas.iter().filter(|it| it.is_leader) {
+            let (id, topic, index) = (node.id, &replica.topic, replica.index.0);
+            let Some(place) = places.iter().position(|it| it.1 == index && it.0 == **topic) else { continue };
+            let now = (replica.high_watermark, replica.last_stable_offset);
+            let known = self.stable.entry(place).or_insert(now);
+            if now.0 < known.0 {
+                continue;
             }
+            if now.1 < known.1 {
+                history
+                    .violated(format!("node {id}: {topic}-{index} is stable up to {now:?}, was {known:?}"));
+            }
+            *known = now;
         }
     }
 }
