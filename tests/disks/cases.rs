@@ -17,6 +17,8 @@ pub(crate) enum Way {
     WithoutLogs,
     /// A copy is put back that was made of it when half of the records were written.
     Restored,
+    /// The same with a snapshot of its block device.
+    RolledBack,
 }
 
 /// Which of the two folders.
@@ -69,8 +71,15 @@ pub(crate) struct Case {
 }
 
 const FOLDERS: [Folder; 2] = [Folder::OfRecords, Folder::WithMetadata];
-const WAYS: [Way; 6] =
-    [Way::TakenOut, Way::Replaced, Way::NotMounted, Way::Emptied, Way::WithoutLogs, Way::Restored];
+const WAYS: [Way; 7] = [
+    Way::TakenOut,
+    Way::Replaced,
+    Way::NotMounted,
+    Way::Emptied,
+    Way::WithoutLogs,
+    Way::Restored,
+    Way::RolledBack,
+];
 const ENDS: [End; 2] = [End::Killed, End::Stopped];
 const EXTENTS: [Extent; 3] = [Extent::Alone, Extent::All, Extent::One];
 
@@ -103,6 +112,7 @@ impl fmt::Display for Case {
             Way::Emptied => "emptied with `rm -rf *`",
             Way::WithoutLogs => "without its partition folders",
             Way::Restored => "restored from an older copy",
+            Way::RolledBack => "rolled back to a snapshot of its device",
         };
         let end = match self.end {
             End::Killed => "`kill -9`",

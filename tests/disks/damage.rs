@@ -7,8 +7,8 @@ use std::process::Command;
 
 use milena_tests::{TestCluster, eventually};
 
-use crate::PATIENCE;
 use crate::cases::{Folder, Way};
+use crate::{PATIENCE, volume};
 
 /// A folder of one broker, and how it is lost.
 #[derive(Debug)]
@@ -32,8 +32,10 @@ impl Damage {
 
     /// While the broker runs, before the second half of the records.
     pub(crate) fn prepare(&self) {
-        if self.way == Way::Restored {
-            copy(&self.path, &self.aside());
+        match self.way {
+            Way::Restored => copy(&self.path, &self.aside()),
+            Way::RolledBack => volume::snapshot(&self.path),
+            _ => {}
         }
     }
 
@@ -62,6 +64,7 @@ impl Damage {
                 fs::remove_dir_all(&self.path).unwrap();
                 fs::rename(self.aside(), &self.path).unwrap();
             }
+            Way::RolledBack => volume::roll_back(&self.path),
         }
     }
 

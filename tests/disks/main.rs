@@ -15,6 +15,7 @@ mod outcome;
 mod scene;
 mod table;
 mod undecided;
+mod volume;
 
 /// How long any step may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);

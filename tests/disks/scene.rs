@@ -9,9 +9,10 @@ use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, Creat
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, within};
 
 use crate::PATIENCE;
-use crate::cases::{Case, End, Extent};
+use crate::cases::{Case, End, Extent, Folder, Way};
 use crate::damage::Damage;
 use crate::outcome::{Outcome, Watch};
+use crate::volume::Volume;
 
 /// The broker that loses a disk.
 pub(crate) const DAMAGED: i32 = 1;
@@ -34,13 +35,15 @@ pub(crate) type Acknowledged = (String, i64, String);
 /// The cluster, and what it promised to keep.
 #[derive(Debug)]
 pub(crate) struct Scene {
+    // Goes before the folder that it is mounted on.
+    _volume: Option<Volume>,
     pub(crate) cluster: TestCluster,
     pub(crate) acknowledged: Vec<Acknowledged>,
 }
 
 /// Loses a disk as the case says, and yields what is left.
 pub(crate) fn run(case: Case, flavor: Flavor) -> Outcome {
-    let mut scene = Scene::start(flavor, case.extent == Extent::Alone);
+    let mut scene = Scene::start(flavor, case.extent == Extent::Alone, (case.folder, case.way));
     let damage = Damage::new(&scene.cluster, DAMAGED, (case.folder, case.way));
     scene.write();
     damage.prepare();
@@ -72,17 +75,19 @@ pub(crate) fn topics() -> Vec<String> {
 }
 
 impl Scene {
-    /// Starts the brokers, whose nodes also vote unless a further node is the controller.
-    pub(crate) fn start(flavor: Flavor, is_controller_apart: bool) -> Self {
+    /// Starts the brokers, whose nodes also vote unless a further node is the controller. The folder is made fit to be lost in this way.
+    pub(crate) fn start(flavor: Flavor, is_controller_apart: bool, (folder, way): (Folder, Way)) -> Self {
         let mut nodes = vec![(Role::Combined, flavor); BROKERS];
         if is_controller_apart {
             nodes = vec![(Role::Broker, flavor); BROKERS];
             nodes.push((Role::Controller, flavor));
         }
         let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
+        let path = cluster.node(DAMAGED).folder().join(folder.name());
+        let volume = (way == Way::RolledBack).then(|| Volume::mount(&path));
         cluster.launch_all().unwrap();
         cluster.await_all();
-        let scene = Self { cluster, acknowledged: Vec::new() };
+        let scene = Self { _volume: volume, cluster, acknowledged: Vec::new() };
         scene.create(topics().into_iter().zip(TOPICS));
         scene
     }

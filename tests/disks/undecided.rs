@@ -42,7 +42,8 @@ fn leaderless(cluster: &TestCluster) -> BTreeSet<String> {
 
 #[test]
 fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
-    let mut scene = Scene::start(Flavor::wanted(), false);
+    let loss = (Folder::OfRecords, Way::Replaced);
+    let mut scene = Scene::start(Flavor::wanted(), false, loss);
     scene.write();
     scene.await_in_sync();
     let old = scene.acknowledged.clone();
@@ -52,7 +53,7 @@ fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
     assert!(!lost.is_empty() && lost.len() < topics().len(), "{lost:?}");
     scene.cluster.kill_all();
     for node in [1, 2] {
-        Damage::new(&scene.cluster, node, (Folder::OfRecords, Way::Replaced)).inflict(&mut scene.cluster);
+        Damage::new(&scene.cluster, node, loss).inflict(&mut scene.cluster);
     }
     scene.cluster.launch_all().unwrap();
     scene.cluster.await_all();
@@ -88,9 +89,10 @@ fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
 
 /// Broker 1 loses its metadata log, and can vote with broker 2 alone, which has missed a topic.
 fn lose_a_vote(way: Way) {
-    let mut scene = Scene::start(Flavor::wanted(), false);
+    let loss = (Folder::WithMetadata, way);
+    let mut scene = Scene::start(Flavor::wanted(), false, loss);
     scene.await_in_sync();
-    let damage = Damage::new(&scene.cluster, 1, (Folder::WithMetadata, way));
+    let damage = Damage::new(&scene.cluster, 1, loss);
     damage.prepare();
     if damage.is_temporary() {
         // The loss comes when the volume is back: it lacks what the broker has acknowledged without it.
@@ -123,7 +125,9 @@ fn lose_a_vote(way: Way) {
 #[test]
 fn voter_that_lost_its_log_helps_nobody_to_forget_metadata() {
     thread::scope(|scope| {
-        for way in [Way::TakenOut, Way::Replaced, Way::NotMounted, Way::WithoutLogs, Way::Restored] {
+        for way in
+            [Way::TakenOut, Way::Replaced, Way::NotMounted, Way::WithoutLogs, Way::Restored, Way::RolledBack]
+        {
             scope.spawn(move || lose_a_vote(way));
         }
     });

@@ -76,7 +76,8 @@ impl Drop for SmallDisk {
     }
 }
 
-fn unmount(folder: &Path) {
+/// Takes a file system off its folder, even while it is in use.
+pub fn unmount(folder: &Path) {
     privileged("umount").arg("-l").arg(folder).status().ok();
 }
 
@@ -95,7 +96,8 @@ fn sweep() {
     }
 }
 
-fn privileged(program: &str) -> Command {
+/// A program that runs as root.
+pub fn privileged(program: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", r#"[ "$(id -u)" = 0 ] && exec "$@"; exec sudo -n "$@""#, "sh", program]);
     command

@@ -50,6 +50,10 @@ impl Disk for MeasuredDisk {
         self.disk.file_id(path)
     }
 
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        self.disk.mount_id(path)
+    }
+
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.disk.create_dir_all(path)
     }

@@ -1,5 +1,5 @@
 //! A metadata log that may lack what this voter once acknowledged: it was begun in this directory, the directory is a
-//! copy that was put back, or the voter has run with another directory meanwhile. A voter with such a log votes with care
+//! copy or a snapshot that was put back, or the voter has run with another directory meanwhile. A voter with such a log votes with care
 //! (`newcomer` in `core::raft`) until it has everything that its leader has committed.
 //!
 //! | file in the log's folder | contents |
@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
-use milena_storage::Disk;
+use milena_storage::{Disk, may_be_snapshot};
 
 use crate::config::Config;
 
@@ -34,7 +34,8 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, folder: &Path) -> an
     let is_other = |note: &Path| disk.read(note).ok().map(|known| known != home.as_bytes());
     let own = folder.join(HOME);
     let others = config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME));
-    let is_put_back = others.clone().chain([own.clone()]).any(|note| is_other(&note) == Some(true));
+    let is_put_back = others.clone().chain([own.clone()]).any(|note| is_other(&note) == Some(true))
+        || may_be_snapshot(disk, &config.metadata_dir);
     if is_put_back && !is_new {
         let folder = folder.display();
         tracing::warn!(%folder, "the metadata log was put back; this voter waits for what it may lack");

@@ -66,6 +66,9 @@ pub trait Disk: Send + Sync + Debug {
     fn boot_id(&self) -> Option<String>;
     /// Names a file itself, in one word: a copy of it has another one. `None` where the disk does not say.
     fn file_id(&self, path: &Path) -> Option<String>;
+    /// Names the file system that holds `path`, from its mount to its unmount, in one word: a snapshot that takes its place has
+    /// another one. Comparable within one run of the machine. `None` where the disk does not say.
+    fn mount_id(&self, path: &Path) -> Option<String>;
 
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

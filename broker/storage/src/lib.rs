@@ -29,4 +29,4 @@ pub use log::{
     Placed, ReadLimits, Retention, SegmentSummary, SegmentTimes, TimestampedOffset,
 };
 pub use producers::ProducerEntry;
-pub use run::{Run, machine_has_ended};
+pub use run::{Run, machine_has_ended, may_be_snapshot};

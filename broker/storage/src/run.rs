@@ -6,9 +6,11 @@
 //! | 2 | the epoch under which the broker is registered; while it registers, the one before that, or -1 |
 //! | 3 | while the broker registers, the incarnation id that it registers with, else `-` |
 //! | 4 | the identity of `meta.properties`, which a copy of the directory does not share; `-` where the disk has none |
+//! | 5 | the identity of the mounted file system, which a snapshot of the volume does not share; `-` where the disk has none |
 //!
 //! A process that is killed leaves everything that it wrote, synced or not, to its successor on the same machine. After the
-//! end of the machine, and in a directory that was copied back, something may be missing: such a mark does not count.
+//! end of the machine, in a directory that was copied back, and on a volume that was mounted anew, something may be missing:
+//! such a mark does not count.
 //! Marks of version 0.1.0 end after the second or third word.
 //!
 //! The first mark of a directory is durable, so that a later start can say that the machine has ended: a log that was made and
@@ -19,7 +21,7 @@ use std::path::Path;
 
 use milena_protocol::Uuid;
 
-use crate::dir::META_PROPERTIES;
+use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES};
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 
@@ -41,6 +43,7 @@ struct Mark<'a> {
     boot_id: &'a str,
     run: Run,
     file_id: Option<&'a str>,
+    mount_id: Option<&'a str>,
 }
 
 impl<'a> Mark<'a> {
@@ -51,11 +54,20 @@ impl<'a> Mark<'a> {
             None | Some(NOTHING) => None,
             Some(id) => Some(id.parse().ok()?),
         };
-        Some(Self { boot_id, run: Run { broker_epoch, registers_as }, file_id: words.next() })
+        let (file_id, mount_id) = (words.next(), words.next());
+        Some(Self { boot_id, run: Run { broker_epoch, registers_as }, file_id, mount_id })
     }
 
     fn is_in_copy(&self, disk: &dyn Disk, folder: &Path) -> bool {
         self.file_id.is_some_and(|id| id != file_id(disk, folder))
+    }
+
+    fn is_of_this_boot(&self, disk: &dyn Disk) -> bool {
+        disk.boot_id().is_some_and(|present| present == self.boot_id)
+    }
+
+    fn is_on_other_mount(&self, disk: &dyn Disk, folder: &Path) -> bool {
+        self.mount_id.is_some_and(|id| id != mount_id(disk, folder))
     }
 }
 
@@ -64,7 +76,8 @@ impl Run {
     pub fn read(disk: &dyn Disk, folder: &Path) -> Option<Self> {
         let contents = disk.read(&folder.join(RUN)).ok()?;
         let mark = Mark::parse(&contents)?;
-        (!mark.is_in_copy(disk, folder) && disk.boot_id()? == mark.boot_id).then_some(mark.run)
+        let is_in_place = !mark.is_in_copy(disk, folder) && !mark.is_on_other_mount(disk, folder);
+        (is_in_place && mark.is_of_this_boot(disk)).then_some(mark.run)
     }
 
     /// Writes the mark. Only the first one needs to outlive the machine.
@@ -74,7 +87,8 @@ impl Run {
     pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
         let Some(boot_id) = disk.boot_id() else { return Ok(()) };
         let incarnation = self.registers_as.map_or_else(|| NOTHING.to_owned(), |id| id.to_string());
-        let line = format!("{boot_id} {} {incarnation} {}\n", self.broker_epoch, file_id(disk, folder));
+        let (file, mount) = (file_id(disk, folder), mount_id(disk, folder));
+        let line = format!("{boot_id} {} {incarnation} {file} {mount}\n", self.broker_epoch);
         let path = folder.join(RUN);
         let is_first = disk.read(&path).is_err();
         disk.replace(&path, line.as_bytes(), is_first)
@@ -103,6 +117,18 @@ pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> bool {
     Mark::parse(&contents).is_none_or(has_ended)
 }
 
+/// Whether the directory may be a snapshot of a running broker: its run has no orderly end, and its volume was mounted anew while
+/// the machine ran on. To be asked before the mark of the end is taken.
+pub fn may_be_snapshot(disk: &dyn Disk, folder: &Path) -> bool {
+    let Ok(contents) = disk.read(&folder.join(RUN)) else { return false };
+    let is_remounted = |mark: Mark<'_>| mark.is_of_this_boot(disk) && mark.is_on_other_mount(disk, folder);
+    Mark::parse(&contents).is_some_and(is_remounted) && disk.read(&folder.join(CLEAN_SHUTDOWN)).is_err()
+}
+
+fn mount_id(disk: &dyn Disk, folder: &Path) -> String {
+    disk.mount_id(folder).unwrap_or_else(|| NOTHING.to_owned())
+}
+
 fn file_id(disk: &dyn Disk, folder: &Path) -> String {
     disk.file_id(&folder.join(META_PROPERTIES)).unwrap_or_else(|| NOTHING.to_owned())
 }
@@ -110,6 +136,7 @@ fn file_id(disk: &dyn Disk, folder: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::CleanShutdown;
     use crate::disk::{MemDisk, Survival};
 
     const FOLDER: &str = "/data";
@@ -145,6 +172,19 @@ mod tests {
         Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(FOLDER)).unwrap();
         disk.replace(&Path::new(FOLDER).join(META_PROPERTIES), b"", true).unwrap();
         assert_eq!(read(&disk), None);
+    }
+
+    #[test]
+    fn mark_does_not_count_in_a_snapshot_of_the_volume() {
+        let (disk, folder) = (mk_disk(), Path::new(FOLDER));
+        Run { broker_epoch: 7, registers_as: None }.write(&disk, folder).unwrap();
+        assert!(!may_be_snapshot(&disk, folder));
+        disk.mount(folder, Some(&disk.volume(folder)));
+        assert_eq!(read(&disk), None);
+        assert!(may_be_snapshot(&disk, folder) && !machine_has_ended(&disk, folder));
+        assert!(!may_be_snapshot(&disk.crash(Survival::None), folder), "every boot mounts anew");
+        CleanShutdown { broker_epoch: 7 }.write(&disk, folder).unwrap();
+        assert!(!may_be_snapshot(&disk, folder), "a pod that stops in order gets its volume mounted anew");
     }
 
     #[test]

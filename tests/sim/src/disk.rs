@@ -31,6 +31,10 @@ impl Disk for Forgetful {
         self.0.file_id(path)
     }
 
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        self.0.mount_id(path)
+    }
+
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.0.create_dir_all(path)
     }

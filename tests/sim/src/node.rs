@@ -11,7 +11,7 @@ use milena_storage::{Disk, MemDisk, Survival};
 use milena_world::{HostId, State, task};
 use tokio_util::sync::CancellationToken;
 
-use crate::disk::Forgetful;
+use crate::disk::{DATA, Forgetful};
 use crate::shape::{Shape, name};
 
 /// How a process came to its end by itself.
@@ -106,6 +106,8 @@ impl Node {
         milena_world::power_off(self.host).await;
         self.is_up = false;
         self.disk = disk;
+        // A voter cannot tell a snapshot of an earlier boot from a loss of power: docs/identity.md.
+        self.kept = self.kept.take().map(|(at, kept)| (at, if at == DATA { kept.copied() } else { kept }));
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

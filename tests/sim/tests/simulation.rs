@@ -12,7 +12,7 @@ const SEARCH: &str = "400";
 /// Events that every seed has at least.
 const EVENTS_MIN: u64 = 5_000;
 /// What the share must have reached.
-const REACHED: [&str; 36] = [
+const REACHED: [&str; 37] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -46,6 +46,7 @@ const REACHED: [&str; 36] = [
     "disks replaced",
     "disks not mounted",
     "disks that came back as they were",
+    "snapshots of disks",
     "wrong clocks",
     "reassignments",
     "records acknowledged",

@@ -73,6 +73,10 @@ impl Disk for SlowDisk {
     fn file_id(&self, path: &Path) -> Option<String> {
         self.disk.file_id(path)
     }
+
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        self.disk.mount_id(path)
+    }
 }
 
 /// A topic that broker 2 leads.

@@ -17,6 +17,20 @@ const PARTS_PER_WRITE_MAX: usize = 64;
 /// Where Linux tells one run of it from another.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
+/// File systems that have a folder in `/sys/fs` for each device, as long as it is mounted.
+const LISTED_IN_SYSFS: [&str; 3] = ["ext4", "xfs", "f2fs"];
+
+/// The inode number of the folder in `/sys/fs` for the file system of `path`. The kernel makes that folder anew whenever it reads
+/// the file system from its device. Unlike the ids of mounts, the number is the same in every container.
+fn superblock(path: &Path) -> Option<u64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let link = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    let name = link.file_name()?;
+    let folder = |kind: &&str| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok();
+    LISTED_IN_SYSFS.iter().find_map(folder).map(|folder| folder.ino())
+}
+
 /// The file system of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FsDisk;
@@ -41,6 +55,12 @@ impl Disk for FsDisk {
         let metadata = fs::metadata(path).ok()?;
         let born = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
         Some(format!("{}.{}", metadata.ino(), born.as_nanos()))
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        // A snapshot of btrfs and a clone of ZFS have an id of their own; the image of a block device has that of its origin.
+        let file_system = rustix::fs::statvfs(path).ok()?.f_fsid;
+        Some(format!("{file_system:x}.{}", superblock(path).unwrap_or_default()))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {

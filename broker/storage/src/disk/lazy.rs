@@ -109,6 +109,10 @@ impl Disk for LazyDisk {
         self.0.disk.file_id(path)
     }
 
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        self.0.disk.mount_id(path)
+    }
+
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.0.disk.create_dir_all(path)
     }

@@ -56,6 +56,8 @@ pub(super) struct State {
     pub(super) names: BTreeMap<PathBuf, Option<Arc<Mutex<Contents>>>>,
     /// How often the machine lost what was not synced.
     boots: u64,
+    /// How often each folder got a volume.
+    pub(super) mounts: BTreeMap<PathBuf, u64>,
     files_made: u64,
     changes: u64,
     changes_max: Option<u64>,
@@ -134,7 +136,8 @@ impl MemDisk {
             })
             .collect();
         let boots = state.boots + u64::from(survival != Survival::All);
-        Self(Arc::new(Mutex::new(State { names, boots, files_made: state.files_made, ..State::default() })))
+        let (mounts, files_made) = (state.mounts.clone(), state.files_made);
+        Self(Arc::new(Mutex::new(State { names, boots, mounts, files_made, ..State::default() })))
     }
 }
 
@@ -269,6 +272,11 @@ impl Disk for MemDisk {
         let state = lock(&self.0);
         let contents = state.names.get(path)?.as_ref()?;
         Some(lock(contents).number.to_string())
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        let state = lock(&self.0);
+        Some(path.ancestors().find_map(|folder| state.mounts.get(folder)).unwrap_or(&0).to_string())
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {

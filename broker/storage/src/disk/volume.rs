@@ -27,6 +27,7 @@ impl MemDisk {
         let mut state = lock(&self.0);
         state.names.retain(|path, _| !path.starts_with(folder));
         state.names.insert(folder.to_owned(), None);
+        *state.mounts.entry(folder.to_owned()).or_default() += 1;
         for (name, file) in volume.iter().flat_map(|volume| &volume.0) {
             let file = file.clone().map(|file| Arc::new(Mutex::new(file)));
             state.names.insert(folder.join(name), file);

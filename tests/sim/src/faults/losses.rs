@@ -5,7 +5,7 @@
 //! | the disk was replaced | an empty second disk, or no metadata log either |
 //! | somebody removed the logs | everything but the folders of partitions |
 //! | the disk is not mounted | an empty folder, and some time later the disk as it was before |
-//! | a backup was put back | one of the disks as it was some time ago |
+//! | a backup or a snapshot was put back | one of the disks as it was some time ago, in other files or in the same |
 //!
 //! Sometimes all other processes are killed, too.
 
@@ -32,7 +32,12 @@ impl Faults {
         if way >= 6 {
             // The backup is made now.
             let folder = if way == 7 { DATA } else { SECOND };
-            self.node(at, |node| node.kept = Some((folder, node.disk.volume(Path::new(folder)).copied())));
+            let mut kept = self.node(at, |node| node.disk.volume(Path::new(folder)));
+            match self.random.one_in(2) {
+                true => count("snapshots of disks", 1),
+                false => kept = kept.copied(),
+            }
+            self.node(at, |node| node.kept = Some((folder, kept)));
             return self.later(500, 5_000, Undo::Remount(at));
         }
         self.kill(at).await;
