@@ -230,8 +230,8 @@ apis! {
     WriteTxnMarkersRequest, 1..=2, B => write_txn_markers;
     TxnOffsetCommitRequest, 0..=5, B => txn_offset_commit;
     DescribeAclsRequest, 1..=3, BC => describe_acls;
-    CreateAclsRequest, 1..=3, BC => create_acls;
-    DeleteAclsRequest, 1..=3, BC => delete_acls;
+    CreateAclsRequest, 1..=3, A => create_acls;
+    DeleteAclsRequest, 1..=3, A => delete_acls;
     DescribeConfigsRequest, 1..=4, BC => describe_configs;
     AlterConfigsRequest, 0..=2, F => alter_configs;
     AlterReplicaLogDirsRequest, 1..=2, B => alter_replica_log_dirs;

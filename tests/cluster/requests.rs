@@ -4,16 +4,19 @@ use std::time::Instant;
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
+use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
 use milena_protocol::messages::create_topics::CreatableTopic;
+use milena_protocol::messages::delete_acls::DeleteAclsFilter;
 use milena_protocol::messages::delete_topics::DeleteTopicState;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
 use milena_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::{
-    AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeClusterRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
+    AlterPartitionReassignmentsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
     ListPartitionReassignmentsRequest, MetadataRequest,
 };
 use milena_tests::cluster::Node;
@@ -83,6 +86,51 @@ fn every_broker_takes_changes_and_shows_them_at_once() {
         assert_eq!(node.ask(6, &request).unwrap().responses[0].error_code, 0);
         let metadata = node.metadata(&[&topic]).unwrap();
         assert_eq!(ErrorCode::from(metadata.topics[0].error_code), ErrorCode::UnknownTopicOrPartition);
+    }
+}
+
+#[test]
+fn every_broker_takes_rules_of_access_control_and_shows_them_at_once() {
+    const ANY: i8 = 1;
+    let settings = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+    ];
+    let cluster = TestCluster::start(3, &settings).unwrap();
+    let rule = AclCreation {
+        resource_type: TOPIC,
+        resource_name: "orders".into(),
+        resource_pattern_type: 3,
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation: 4,
+        permission_type: 3,
+    };
+    let every = DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let all = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    for node in cluster.nodes() {
+        let created = node.ask(3, &CreateAclsRequest { creations: vec![rule.clone()] }).unwrap();
+        assert_eq!(ErrorCode::from(created.results[0].error_code), ErrorCode::None, "broker {}", node.id());
+        assert_eq!(node.ask(3, &all).unwrap().resources.len(), 1);
+        let deleted = node.ask(3, &DeleteAclsRequest { filters: vec![every.clone()] }).unwrap();
+        assert_eq!(deleted.filter_results[0].matching_acls.len(), 1, "{deleted:?}");
+        assert_eq!(node.ask(3, &all).unwrap().resources, []);
     }
 }
 
