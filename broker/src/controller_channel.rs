@@ -22,6 +22,7 @@ use milena_protocol::messages::assign_replicas_to_dirs::AssignReplicasToDirsRequ
 use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::broker_registration::BrokerRegistrationRequest;
 use milena_protocol::messages::controller_registration::ControllerRegistrationRequest;
+use milena_protocol::messages::create_topics::CreateTopicsRequest;
 use milena_protocol::messages::envelope::EnvelopeRequest;
 use milena_protocol::{ErrorCode, Request};
 use tokio::sync::{Mutex, watch};
@@ -65,6 +66,13 @@ to_controller! {
     BrokerRegistrationRequest;
     ControllerRegistrationRequest;
     EnvelopeRequest;
+}
+
+/// The first topic stands for all: a controller that is not active refuses every one.
+impl ToController for CreateTopicsRequest {
+    fn error_code(response: &Self::Response) -> i16 {
+        response.topics.first().map_or(0, |topic| topic.error_code)
+    }
 }
 
 /// The way to the active controller; clones share a connection.

@@ -20,6 +20,7 @@ use milena_protocol::{ErrorCode, Message as _, Offset, Request, frames};
 use tokio::time::timeout;
 
 use crate::broker::Broker;
+use crate::controller_channel::ToController;
 use crate::request::RequestContext;
 
 /// How long an answer waits for this broker to have seen what it tells of.
@@ -37,16 +38,7 @@ pub(crate) async fn forward<R: Request>(
     if context.listener.is_controller || broker.quorum.leader().borrow().is_local {
         return None;
     }
-    let envelope = envelope(context, request)?;
-    let patience_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
-    let patience = Duration::from_millis(u64::try_from(patience_ms).unwrap_or_default());
-    let answer = match broker.forwarding.send_within(&envelope, patience).await {
-        Ok(answer) => answer,
-        Err(error) => {
-            tracing::warn!(%error, api = R::NAME, "no controller answers a forwarded request");
-            return None;
-        }
-    };
+    let answer = send(broker, &envelope(context, request)?, R::NAME).await?;
     let response = answer.response_data.filter(|_| answer.error_code == 0);
     let response = response.and_then(|bytes| frames::decode_response::<R>(bytes, context.version).ok());
     if response.is_none() {
@@ -54,10 +46,33 @@ pub(crate) async fn forward<R: Request>(
         tracing::warn!(%code, api = R::NAME, "the controller cannot read a forwarded request");
     }
     // What the quorum says of itself is in no metadata.
-    if R::KEY != DescribeQuorumRequest::KEY && timeout(CATCH_UP_PATIENCE, catch_up(broker)).await.is_err() {
-        tracing::warn!(api = R::NAME, "answering before this broker has seen the metadata of the answer");
+    if R::KEY != DescribeQuorumRequest::KEY {
+        await_metadata(broker, R::NAME).await;
     }
     response
+}
+
+/// As [`forward`], but in the name of this node: the controller judges its login, not that of a client.
+pub(crate) async fn ask_as_node<R: ToController>(broker: &Broker, request: &R) -> Option<R::Response> {
+    if broker.quorum.leader().borrow().is_local {
+        return None;
+    }
+    let response = send(broker, request, R::NAME).await?;
+    await_metadata(broker, R::NAME).await;
+    Some(response)
+}
+
+async fn send<R: ToController>(broker: &Broker, request: &R, api: &str) -> Option<R::Response> {
+    let patience_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
+    let patience = Duration::from_millis(u64::try_from(patience_ms).unwrap_or_default());
+    let answer = broker.forwarding.send_within(request, patience).await;
+    answer.inspect_err(|error| tracing::warn!(%error, api, "no controller answers a forwarded request")).ok()
+}
+
+async fn await_metadata(broker: &Broker, api: &str) {
+    if timeout(CATCH_UP_PATIENCE, catch_up(broker)).await.is_err() {
+        tracing::warn!(api, "answering before this broker has seen the metadata of the answer");
+    }
 }
 
 fn envelope<R: Request>(context: &RequestContext, request: &R) -> Option<EnvelopeRequest> {

@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use milena_client::admin::NewTopic;
+use milena_client::admin::{AccessRule, NewTopic};
 use milena_client::security::jaas::Module;
 use milena_client::security::scram::Hash;
 use milena_client::security::{Login, Mechanism};
 use milena_client::{Admin, Connection, Options, Producer, ProducerOptions, ProducerRecord, Security};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest};
+use milena_protocol::messages::{
+    CreateDelegationTokenRequest, ExpireDelegationTokenRequest, FindCoordinatorRequest,
+};
 use milena_tests::broker::free_port;
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
@@ -46,6 +48,9 @@ impl Closed {
                 ("sasl.mechanism.controller.protocol", name),
                 ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
                 ("super.users", &format!("User:{USER}")),
+                ("offsets.topic.replication.factor", "1"),
+                ("transaction.state.log.replication.factor", "1"),
+                ("transaction.state.log.num.partitions", "3"),
             ],
         )
         .unwrap();
@@ -112,6 +117,35 @@ impl Closed {
             ..Default::default()
         };
         producer.send(record).await.unwrap().outcome().await.unwrap();
+        self.check_coordinators().await;
+    }
+
+    /// A client that may create no topic gets the first coordinators. At most one of the brokers that it asks is the active controller.
+    async fn check_coordinators(&self) {
+        const DESCRIBE: i8 = 8;
+        // The types of a key, and of its resource.
+        let kinds = [(0, 3), (1, 5)];
+        let rule = |(_, resource)| AccessRule {
+            principal: "User:ANONYMOUS".into(),
+            resource,
+            pattern: 3,
+            name: "shop".into(),
+            host: "*".into(),
+            operation: DESCRIBE,
+            permission: 3,
+        };
+        let made = self.admin().create_access_rules(&kinds.map(rule)).await.unwrap();
+        assert!(made.iter().all(Result::is_ok), "{made:?}");
+        for (broker, (key_type, _)) in self.cluster.nodes().iter().rev().zip(kinds) {
+            let request = FindCoordinatorRequest {
+                key_type,
+                coordinator_keys: vec!["shop".into()],
+                ..Default::default()
+            };
+            eventually(&format!("a coordinator of type {key_type}"), PATIENCE, || {
+                (broker.ask(4, &request).ok()?.coordinators[0].error_code == 0).then_some(())
+            });
+        }
     }
 }
 

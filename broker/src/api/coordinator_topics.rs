@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, PartitionIndex};
 
-use crate::api::create_topics;
+use crate::api::create_topics::{self, Creator};
 use crate::broker::Broker;
 use crate::coordinator::{Coordinators, Kind};
 use crate::request::RequestContext;
@@ -35,7 +35,7 @@ pub(super) async fn partition_for<K: Kind>(
 /// Resolves when this broker's image has the topic. A failure is logged; clients are told to come back.
 async fn create(broker: &Arc<Broker>, context: &RequestContext, name: &'static str) -> Result<(), ErrorCode> {
     let topic = topics::automatic(&broker.config.properties, ByteString::from_static(name));
-    for result in create_topics::ask(broker, context, vec![topic]).await {
+    for result in create_topics::ask(broker, context, vec![topic], Creator::Node).await {
         match ErrorCode::from(result.error_code) {
             ErrorCode::None => tracing::info!(name, "topic of coordinators created"),
             ErrorCode::TopicAlreadyExists => {}

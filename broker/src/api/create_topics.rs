@@ -24,7 +24,7 @@ use milena_protocol::{ErrorCode, Request as _};
 
 use crate::broker::Broker;
 use crate::dispatch;
-use crate::forward::forward;
+use crate::forward::{ask_as_node, forward};
 use crate::request::RequestContext;
 use crate::topics;
 
@@ -73,7 +73,7 @@ pub(crate) async fn auto_create(
 ) -> Vec<(ByteString, ErrorCode)> {
     let properties = &broker.config.properties;
     let topics = names.into_iter().map(|name| topics::automatic(properties, name)).collect();
-    let results = ask(broker, context, topics).await;
+    let results = ask(broker, context, topics, Creator::Client).await;
     let failed = results.into_iter().map(|result| {
         let code = ErrorCode::from(result.error_code);
         (result.name, code, result.error_message)
@@ -90,17 +90,29 @@ pub(crate) async fn auto_create(
         .collect()
 }
 
-/// Has the active controller create `topics` for this broker itself, on behalf of the client of `context`. Resolves when
-/// this broker has them.
+/// Whose permission a topic needs that comes into being by itself.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Creator {
+    Client,
+    /// For the topics of coordinators, which clients use without any permission on them.
+    Node,
+}
+
+/// Has the active controller create `topics` because of the client of `context`. Resolves when this broker has them.
 pub(crate) async fn ask(
     broker: &Arc<Broker>,
     context: &RequestContext,
     topics: Vec<CreatableTopic>,
+    creator: Creator,
 ) -> Vec<CreatableTopicResult> {
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request = CreateTopicsRequest { topics, timeout_ms, validate_only: false };
     let context = RequestContext { version: dispatch::newest(CreateTopicsRequest::KEY), ..context.clone() };
-    let response = match forward(broker, &context, &request).await {
+    let elsewhere = match creator {
+        Creator::Client => forward(broker, &context, &request).await,
+        Creator::Node => ask_as_node(broker, &request).await,
+    };
+    let response = match elsewhere {
         Some(response) => response,
         None => handle(broker, &context, request).await,
     };
