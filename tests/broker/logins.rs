@@ -84,6 +84,35 @@ fn nothing_but_a_login_is_answered_first() {
     assert_eq!(ask(&mut log_in(&address)).unwrap(), 1);
 }
 
+#[test]
+fn a_stranger_gets_little_memory_and_one_line_of_the_log() {
+    const STRANGERS: usize = 20;
+    let (mut broker, address) = start(&[]);
+    assert_eq!(ask(&mut log_in(&address)).unwrap(), 1);
+    let large = [ALICE, &[b'x'; 512 * 1024]].concat();
+    let mut ports = Vec::new();
+    for number in 0..STRANGERS {
+        let mut stream = frame::connect(&address).unwrap();
+        ports.push(format!("127.0.0.1:{}", stream.local_addr().unwrap().port()));
+        handshake(&mut stream, 1, "PLAIN").unwrap();
+        match number % 2 {
+            0 => {
+                drop(authenticate(&mut stream, &large).expect_err("a request that is too large is not read"))
+            }
+            _ => assert_eq!(
+                authenticate(&mut stream, b"\0alice\0x").unwrap().error_code,
+                SASL_AUTHENTICATION_FAILED
+            ),
+        }
+    }
+    if broker.flavor() == Flavor::Milena {
+        broker.stop();
+        let lines = broker.process().lines();
+        let of_strangers = lines.iter().filter(|line| ports.iter().any(|port| line.contains(port)));
+        assert_eq!(of_strangers.count(), STRANGERS, "{lines:#?}");
+    }
+}
+
 /// Pitfall 41: messages of the mechanism follow version 0 with nothing but their size before them.
 #[test]
 fn older_clients_send_bare_messages() {

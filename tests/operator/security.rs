@@ -1,5 +1,5 @@
 //! Clusters whose nodes speak TLS: real brokers with the certificates that the operator makes, while authorities change, and while a
-//! cluster moves from plain text to TLS.
+//! cluster moves from plain text to TLS and users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::api::{resource, until};
 use crate::kubelet::{Kubelet, Network, text};
 use crate::released;
 use crate::stage::Stage;
+use crate::user::user;
 
 const BROKERS: usize = 3;
 const TOPIC: &str = "orders";
@@ -148,7 +149,7 @@ async fn authorities_change_while_clients_go_on() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_the_first_version_moves_to_tls_while_clients_go_on() -> Result<()> {
+async fn a_cluster_of_the_first_version_moves_to_tls_and_users_while_clients_go_on() -> Result<()> {
     let (stage, network) = (Stage::new("moved").await?, Network::new());
     let mut spec = json!({"spec": {"brokers": BROKERS, "storage": {"size": "1Gi"}}});
     let cluster = stage.apply("KafkaCluster", "demo", spec.clone()).await?;
@@ -186,7 +187,56 @@ async fn a_cluster_of_the_first_version_moves_to_tls_while_clients_go_on() -> Re
         inner.list_topics().await.err()
     })
     .await;
+    move_to_users(&stage, &kubelet, network, spec).await?;
     topic(&stage).await
+}
+
+/// As docs/security.md says: a second listener beside the open one, a user, and then the open one goes.
+async fn move_to_users(stage: &Stage, kubelet: &Kubelet, network: Network, mut spec: Value) -> Result<()> {
+    const LOGIN_PORT: u16 = 9094;
+    let addresses = |port| (0..BROKERS).map(|id| kubelet.broker(id, port)).collect::<Vec<_>>();
+    let mut login = closed(network)["spec"]["listeners"][0].clone();
+    login["port"] = json!(LOGIN_PORT);
+    login["authentication"]["type"] = json!("scram-sha-512");
+    spec["spec"]["listeners"] = json!([{"name": "plain", "port": 9092}, login]);
+    spec["spec"]["authorization"] = json!({"type": "simple", "superUsers": ["ANONYMOUS"]});
+    let steps = async {
+        roll(stage, spec.clone()).await?;
+        let rule = json!({"resource": {"type": "topic", "name": TOPIC}, "operations": ["Write"]});
+        stage.apply("KafkaUser", "alice", user(json!([rule]))).await?;
+        stage.await_ready("KafkaUser", "alice").await;
+        Ok(())
+    };
+    under_load(Admin::new(addresses(9092), Options::default()), steps).await?;
+
+    let secret = stage.await_object("Secret", "alice").await;
+    let key = |name: &str| match name {
+        "security.protocol" => Some("SASL_SSL".to_owned()),
+        "sasl.mechanism" => Some("SCRAM-SHA-512".to_owned()),
+        "sasl.jaas.config" => text(&secret, name).ok(),
+        "ssl.truststore.certificates" => text(&secret, "ca.crt").ok(),
+        _ => None,
+    };
+    let options = Options { security: Security::read(&key)?, ..Options::default() };
+    spec["spec"]["listeners"] = json!([login]);
+    spec["spec"]["authorization"] = json!({"type": "simple"});
+    under_load(Admin::new(addresses(LOGIN_PORT), options), roll(stage, spec)).await?;
+    Admin::new(addresses(9092), Options::default()).list_topics().await.expect_err("no open listener");
+    Ok(())
+}
+
+/// Applies a spec that restarts every broker, and waits for that.
+async fn roll(stage: &Stage, spec: Value) -> Result<()> {
+    let before = pods(stage).await;
+    stage.apply("KafkaCluster", "demo", spec).await?;
+    for (name, uid) in &before {
+        until(&format!("{name} is replaced and ready"), || async {
+            let pod = stage.get("Pod", name).await?;
+            (pod.uid()? != *uid && pod.data["status"]["containerStatuses"][0]["ready"] == true).then_some(())
+        })
+        .await;
+    }
+    Ok(())
 }
 
 #[tokio::test]
