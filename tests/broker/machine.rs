@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, MetadataResponse};
 use milena_tests::broker::free_port;
-use milena_tests::{Process, eventually, frame, java, paths};
+use milena_tests::{Process, eventually, frame, java, paths, within};
 use tempfile::TempDir;
 
 use crate::PATIENCE;
@@ -242,8 +242,8 @@ fn unset_advertised_listeners_give_the_name_that_java_finds() {
 
 #[test]
 fn taken_port_of_pages_stops_only_a_broker_that_was_told_to_use_it() {
-    // Where it cannot be bound, somebody else has it.
-    let _taken = TcpListener::bind("0.0.0.0:9644");
+    // The broker of another test may have it for a moment; where it stays taken, another program has it.
+    let _taken = within(PATIENCE, || TcpListener::bind("0.0.0.0:9644").ok());
     let folder = TempDir::new().unwrap();
     let (address, properties) = node();
     let mut process = Process::start(broker(folder.path(), &properties)).unwrap();
