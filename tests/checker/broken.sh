@@ -36,7 +36,7 @@ catch() {
     fi
     if grep -E '^ +[1-9][0-9]*  anomalies( of transactions.*)?$' "$log" > /dev/null; then
       echo "$broken: caught in $((SECONDS - begun)) s, seed $seed:"
-      sed -n '/ [1-9][0-9]*  anomalies/,/^[A-Z]/p' "$log" | head -5
+      sed -n '/ [1-9][0-9]*  anomalies/,/^[A-Z]/p' "$log" | sed -n 1,5p
       return
     fi
   done
@@ -51,7 +51,7 @@ simulate() {
     --manifest-path "$source/tests/sim/Cargo.toml" -- \
     many --seeds 2000 --find) || { echo "$1: not caught by the simulation" >&2; exit 1; }
   echo "$1: caught in $((SECONDS - begun)) s:"
-  grep -A 1 ' failed: ' <<< "$found" | cut -c 1-200 | head -2
+  grep -A 1 ' failed: ' <<< "$found" | cut -c 1-200 | sed -n 1,2p
 }
 
 for each in ${*:-acks truncation votes guard reply stable}; do
