@@ -9,7 +9,7 @@ use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::delete_acls::DeleteAclsFilter;
 use milena_protocol::messages::*;
 use milena_protocol::{PartitionIndex, Request, Uuid};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, transactional, within};
 
 use crate::PATIENCE;

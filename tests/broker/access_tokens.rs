@@ -4,8 +4,8 @@ use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use milena_protocol::messages::SaslAuthenticateResponse;
-use milena_tests::broker::free_port;
 use milena_tests::identity::{AUDIENCE, ISSUER};
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, IdentityProvider, TestBroker, eventually, frame};
 use serde_json::{Value, json};
 

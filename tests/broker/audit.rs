@@ -10,7 +10,7 @@ use milena_protocol::messages::alter_user_scram_credentials::ScramCredentialUpse
 use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::*;
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, paths};
 use serde_json::Value;
 use tempfile::TempDir;

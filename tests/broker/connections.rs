@@ -14,7 +14,7 @@ use milena_protocol::messages::incremental_alter_configs::{
 use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use milena_protocol::{ErrorCode, Records, frames};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
 use crate::PATIENCE;

@@ -10,7 +10,7 @@ use milena_protocol::messages::describe_delegation_token::{
 };
 use milena_protocol::messages::*;
 use milena_protocol::{Bytes, ErrorCode};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually};
 
 use crate::PATIENCE;

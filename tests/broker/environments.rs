@@ -9,7 +9,7 @@ use milena_client::{
     Admin, Consumer, ConsumerOptions, Options, Position, Producer, ProducerOptions, ProducerRecord,
 };
 use milena_protocol::PartitionIndex;
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually, paths};
 use tempfile::TempDir;
 

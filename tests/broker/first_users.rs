@@ -6,7 +6,7 @@ use std::process::Command;
 use milena_client::security::scram::Hash;
 use milena_client::security::{Login, Mechanism};
 use milena_client::{Connection, Options, Security};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, java, paths};
 use tempfile::TempDir;
 

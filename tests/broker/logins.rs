@@ -14,7 +14,7 @@ use milena_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use milena_protocol::records::Compression;
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
 use crate::PATIENCE;

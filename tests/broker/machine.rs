@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, MetadataResponse};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually, frame, java, paths, within};
 use tempfile::TempDir;
 

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use milena_tests::broker::{ALLOWED_URLS, free_port};
+use milena_tests::broker::ALLOWED_URLS;
 use milena_tests::identity::{AUDIENCE, CLIENT, ISSUER, SECRET};
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, IdentityProvider, TestBroker, java, paths};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -15,7 +15,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::{
     CreateDelegationTokenRequest, ExpireDelegationTokenRequest, FindCoordinatorRequest,
 };
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
 use crate::PATIENCE;

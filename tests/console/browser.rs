@@ -5,7 +5,7 @@ use std::process::Command;
 use milena_client::ProducerRecord;
 use milena_protocol::records::Compression;
 use milena_protocol::{PartitionIndex, Timestamp};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, paths};
 
 use crate::stage::{Stage, record};

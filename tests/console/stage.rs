@@ -8,9 +8,9 @@ use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, patiently};
 use milena_protocol::records::Compression;
 use milena_protocol::{Bytes, PartitionIndex, ProducerEpoch, ProducerId};
-use milena_tests::broker::free_port;
 use milena_tests::cluster::{Role, TestCluster};
 use milena_tests::http::{self, Answer};
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, eventually, transactional};
 use serde_json::Value;
 

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, http, paths};
 
 use crate::fixture::{CLUSTER, Fixture, LIMIT};

@@ -13,7 +13,7 @@ use milena_client::{
     Admin, Consumer, ConsumerOptions, Options, Position, Producer, ProducerOptions, ProducerRecord,
 };
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, TestBroker, eventually, java, paths};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;

@@ -73,7 +73,7 @@ impl Prometheus {
         let config = serde_json::json!({ "scrape_configs": jobs });
         // JSON is YAML.
         fs::write(folder.path().join("prometheus.yml"), config.to_string()).unwrap();
-        let address = format!("127.0.0.1:{}", milena_tests::broker::free_port().unwrap());
+        let address = format!("127.0.0.1:{}", milena_tests::ports::free_port().unwrap());
         let mut command = installed("prometheus");
         command.current_dir(folder.path()).args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
         command.arg(format!("--web.listen-address={address}"));

@@ -11,7 +11,7 @@ use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::ErrorCode;
 use milena_tests::authority::{Authority, Format};
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, java, paths};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -13,8 +13,9 @@ use milena_protocol::NodeId;
 use tempfile::TempDir;
 
 use crate::Process;
-use crate::broker::{Flavor, PATIENCE, WITHOUT, format_with, free_port};
+use crate::broker::{Flavor, PATIENCE, WITHOUT, format_with};
 use crate::network::Network;
+use crate::ports::free_port;
 use crate::wait::{eventually, within};
 
 pub use node::Node;

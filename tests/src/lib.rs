@@ -15,6 +15,7 @@ pub mod identity;
 pub mod java;
 pub mod network;
 pub mod paths;
+pub mod ports;
 pub mod process;
 pub mod transactional;
 pub mod wait;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, java, paths};
 use tempfile::TempDir;
 

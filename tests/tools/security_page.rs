@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use milena_protocol::messages::MetadataRequest;
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, frame, paths};
 use tempfile::TempDir;
 

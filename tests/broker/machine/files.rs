@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually};
 use tempfile::TempDir;
 

@@ -1,7 +1,7 @@
 //! The sample files that Apache Kafka 4.3 ships in `config/`, line by line but for comments. A test puts free ports and a
 //! folder of its own into them, and nothing else.
 
-use milena_tests::broker::free_port;
+use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually};
 use tempfile::TempDir;
 

@@ -1,0 +1,74 @@
+//! Ports of 127.0.0.1 for the processes that tests start.
+//!
+//! A broker gets its ports before it binds them, and leaves them unbound during a restart. Test programs run side by side, so each
+//! claims whole blocks of ports: it keeps a UDP socket on the first port of a block until it ends.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+
+/// The blocks end below the ports that Linux gives to connections.
+const FIRST_PORT: u16 = 10_000;
+const BLOCKS: u16 = 200;
+const PORTS_PER_BLOCK: u16 = 100;
+
+static CLAIMED: Mutex<Blocks> = Mutex::new(Blocks::new());
+
+/// A port that no socket listens on, and that no test of this machine gets again while this process lives.
+pub fn free_port() -> io::Result<u16> {
+    CLAIMED.lock().unwrap_or_else(PoisonError::into_inner).free_port()
+}
+
+/// The blocks of one process.
+struct Blocks {
+    claims: Vec<UdpSocket>,
+    unused: Range<u16>,
+}
+
+impl Blocks {
+    const fn new() -> Self {
+        Self { claims: Vec::new(), unused: 0..0 }
+    }
+
+    fn free_port(&mut self) -> io::Result<u16> {
+        loop {
+            match self.unused.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()) {
+                Some(port) => return Ok(port),
+                None => self.claim()?,
+            }
+        }
+    }
+
+    /// Begins at a random block, because the clients of a test that has just ended may still dial its ports.
+    fn claim(&mut self) -> io::Result<()> {
+        let random = (RandomState::new().hash_one(()) % u64::from(BLOCKS)) as u16;
+        let (first, claim) = (random..BLOCKS)
+            .chain(0..random)
+            .map(|block| FIRST_PORT + block * PORTS_PER_BLOCK)
+            .find_map(|first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?)))
+            .ok_or(io::ErrorKind::AddrInUse)?;
+        self.claims.push(claim);
+        self.unused = first..first + PORTS_PER_BLOCK;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn programs_side_by_side_never_get_the_same_port() {
+        let mut programs: Vec<_> = (0..40).map(|_| Blocks::new()).collect();
+        let mut ports = BTreeSet::new();
+        for program in &mut programs {
+            for _ in 0..=PORTS_PER_BLOCK {
+                assert!(ports.insert(program.free_port().unwrap()));
+            }
+        }
+    }
+}
