@@ -247,7 +247,8 @@ fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
     }
     let (unnamed, plain) = (tls.replace("localhost", "127.0.0.1"), stage.broker.bootstrap());
     let wrong = |mechanism| Way { password: "wrong", ..way(login, false, Some(mechanism)) };
-    // Words of each family's error. kafka-python tries again until its time is over, and says no more.
+    // Words of each family's error. kafka-python tries again until its time is over, and says no more. librdkafka has two texts
+    // for a connection that the broker closes, and both name its state.
     let refused =
         ["SaslAuthenticationException", "Authentication", "Timeout", "SASL_AUTHENTICATION_FAILED", "SASL"];
     let mistakes = [
@@ -270,7 +271,7 @@ fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
         (way(tls, false, None), ["TimeoutException", "KafkaError", "Timeout", "connection", "connection"]),
         (
             way(&plain, true, None),
-            ["TimeoutException", "SSL handshake failed", "Timeout", "connection", "connection"],
+            ["TimeoutException", "in state SSL_HANDSHAKE", "Timeout", "connection", "connection"],
         ),
     ];
     // Some clients wait 20 seconds, so all mistakes of a family are made at once.
