@@ -165,14 +165,25 @@ fn log_reader_that_stands_still_holds_nothing_up() {
     assert!(text.contains("broker stopped"), "the last words are written");
 }
 
+/// Starts a broker with an option of `env` for its signals, because it would inherit those that the test ignores.
+fn start_with_signals(folder: &Path, option: &str) -> (Process, String) {
+    let (address, properties) = node();
+    let program = broker(folder, &properties);
+    let mut command = Command::new("env");
+    command.arg(option).arg(program.get_program()).args(program.get_args());
+    for (name, _) in program.get_envs() {
+        command.env_remove(name);
+    }
+    command.current_dir(folder).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
+    let process = Process::start(command).unwrap();
+    served(&address);
+    (process, address)
+}
+
 #[test]
 fn hangup_stops_the_broker_in_order() {
     let folder = TempDir::new().unwrap();
-    let (address, properties) = node();
-    let mut command = broker(folder.path(), &properties);
-    command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
-    let mut process = Process::start(command).unwrap();
-    served(&address);
+    let (mut process, _) = start_with_signals(folder.path(), "--default-signal=HUP");
     process.signal("HUP");
     let status = eventually("an end after SIGHUP", PATIENCE, || process.ended());
     assert!(status.success(), "{status}");
@@ -183,16 +194,7 @@ fn hangup_stops_the_broker_in_order() {
 #[test]
 fn ignored_hangup_stays_ignored() {
     let folder = TempDir::new().unwrap();
-    let (address, properties) = node();
-    let program = broker(folder.path(), &properties);
-    let mut command = Command::new("sh");
-    command
-        .args(["-c", "trap '' HUP; exec \"$0\" \"$@\""])
-        .arg(program.get_program())
-        .args(program.get_args());
-    command.current_dir(folder.path()).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
-    let mut process = Process::start(command).unwrap();
-    served(&address);
+    let (mut process, address) = start_with_signals(folder.path(), "--ignore-signal=HUP");
     process.signal("HUP");
     let status = fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
