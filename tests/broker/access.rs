@@ -10,7 +10,7 @@ use milena_protocol::messages::delete_acls::DeleteAclsFilter;
 use milena_protocol::messages::*;
 use milena_protocol::{PartitionIndex, Request, Uuid};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, transactional, within};
+use milena_tests::{Flavor, Role, TestBroker, TestCluster, transactional, within};
 
 use crate::PATIENCE;
 
@@ -47,6 +47,16 @@ const OPEN: [i16; 5] = [
 /// The codes of refusals: topic, group, cluster, transactional id, delegation token.
 const REFUSALS: [&str; 5] =
     ["error_code: 29", "error_code: 30", "error_code: 31", "error_code: 53", "error_code: 65"];
+/// The code of a request that the broker failed to forward.
+const NOT_CONTROLLER: &str = "error_code: 41";
+/// The topics of coordinators on one broker.
+const ONE_REPLICA: &[(&str, &str)] = &[
+    ("offsets.topic.replication.factor", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+];
 /// What differs between two answers that mean the same.
 const VOLATILE: [&str; 13] = [
     "throttle_time_ms",
@@ -153,24 +163,19 @@ fn all_rules(name: Option<&str>) -> DeleteAclsFilter {
     }
 }
 
-/// A broker with a user that may do nothing, and its administrator, who needs no login.
-struct Stage {
-    broker: TestBroker,
-    /// At the broker, and at the controller.
-    alice: [Connection; 2],
-    admin: Connection,
-    there: Uuid,
+/// The nodes that are asked.
+#[derive(Debug, Clone, Copy)]
+enum Layout {
+    Combined(Flavor),
+    /// Our broker, which forwards to our controller in another process.
+    Apart,
 }
 
-impl Stage {
-    async fn start(flavor: Flavor) -> Self {
-        let [address, controller] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
-        let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-        let listeners = format!("{advertised},CONTROLLER://{{controller}},INNER://{controller}");
+impl Layout {
+    /// Starts nodes that take logins at these addresses. Returns them, and the address that needs no login.
+    fn start(self, login: &str, inner: &str) -> (Box<dyn Send + Sync>, String) {
         let jaas = format!("{} required user_alice=\"a\" user_carol=\"a\";", Mechanism::Plain.login_module());
         let settings = [
-            ("listeners", &*listeners),
-            ("advertised.listeners", &*advertised),
             ("controller.listener.names", "CONTROLLER,INNER"),
             (
                 "listener.security.protocol.map",
@@ -183,7 +188,50 @@ impl Stage {
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:ANONYMOUS"),
         ];
-        let broker = TestBroker::start_with(flavor, &settings).unwrap();
+        let of_broker = |plain: &str| format!("PLAINTEXT://{plain},LOGIN://{login}");
+        let of_controller = |plain: &str| format!("CONTROLLER://{plain},INNER://{inner}");
+        match self {
+            Self::Combined(flavor) => {
+                let advertised = of_broker("{client}");
+                let listeners = format!("{advertised},{}", of_controller("{controller}"));
+                let own = [("listeners", &*listeners), ("advertised.listeners", &*advertised)];
+                let broker = TestBroker::start_with(flavor, &[&settings[..], &own].concat()).unwrap();
+                let bootstrap = broker.bootstrap();
+                (Box::new(broker), bootstrap)
+            }
+            Self::Apart => {
+                let nodes = [Role::Broker, Role::Controller].map(|role| (role, Flavor::Milena));
+                let mut cluster =
+                    TestCluster::prepare(&nodes, &[&settings[..], ONE_REPLICA].concat()).unwrap();
+                let bootstrap = cluster.bootstrap();
+                let listeners = of_broker(&bootstrap);
+                cluster
+                    .configure(1, &[("listeners", &listeners), ("advertised.listeners", &listeners)])
+                    .unwrap();
+                let listeners = of_controller(&cluster.node(2).controller_address());
+                cluster.configure(2, &[("listeners", &listeners)]).unwrap();
+                cluster.launch_all().unwrap();
+                cluster.await_all();
+                (Box::new(cluster), bootstrap)
+            }
+        }
+    }
+}
+
+/// Nodes with a user that may do nothing, and their administrator, who needs no login.
+struct Stage {
+    layout: Layout,
+    _nodes: Box<dyn Send + Sync>,
+    /// At the broker, and at the controller.
+    alice: [Connection; 2],
+    admin: Connection,
+    there: Uuid,
+}
+
+impl Stage {
+    async fn start(layout: Layout) -> Self {
+        let [address, controller] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
+        let (nodes, bootstrap) = layout.start(&address, &controller);
         let dial = async |user: &str, address: &str| {
             let login = Login::new(Mechanism::Plain, user.to_owned(), "a".to_owned());
             let security = Security { login: Some(login), ..Security::default() };
@@ -191,7 +239,7 @@ impl Stage {
         };
         let alice = [dial("alice", &address).await, dial("alice", &controller).await];
         dial("carol", &address).await.send(&CreateDelegationTokenRequest::default()).await.unwrap();
-        let admin = Connection::dial(&broker.bootstrap(), Options::default()).await.unwrap();
+        let admin = Connection::dial(&bootstrap, Options::default()).await.unwrap();
         let topics = ["there", "doomed"].map(|name| create_topics::CreatableTopic {
             name: name.into(),
             num_partitions: 1,
@@ -201,7 +249,7 @@ impl Stage {
         let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 10_000, validate_only: false };
         let made = admin.send(&request).await.unwrap().topics;
         let there = made.iter().find(|topic| topic.name == "there").unwrap().topic_id;
-        let stage = Self { broker, alice, admin, there };
+        let stage = Self { layout, _nodes: nodes, alice, admin, there };
         patiently(PATIENCE, || stage.use_coordinators()).await.unwrap();
         stage
     }
@@ -265,8 +313,8 @@ impl Stage {
                     .ask_until(&call, lacking.is_some())
                     .replace(&self.there.to_string(), &id.to_string());
                 let case = format!("{at:03} {} without {lacking:?}", call.name);
-                if call.is_refused(&answer) != lacking.is_some() {
-                    wrong.push(format!("{:?}: {case}: {answer}", self.broker.flavor()));
+                if call.is_refused(&answer) != lacking.is_some() || answer.contains(NOT_CONTROLLER) {
+                    wrong.push(format!("{:?}: {case}: {answer}", self.layout));
                 }
                 refusals.extend(lacking.map(|_| (case, steady(&answer))));
             }
@@ -293,15 +341,20 @@ fn steady(answer: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_needs_what_it_needs_in_kafka() {
-    let stage = Stage::start(Flavor::Milena).await;
-    assert_eq!(stage.untested().await, BTreeSet::new());
-    let ours = tokio::spawn(stage.judge());
-    let (theirs, mut wrong) = Stage::start(Flavor::Kafka).await.judge().await;
-    let (ours, our_wrong) = ours.await.unwrap();
-    wrong.extend(our_wrong);
-    for (case, answer) in ours.iter().filter(|(case, answer)| **answer != theirs[*case]) {
-        wrong.push(format!("{case}\n  ours:    {answer}\n  Kafka's: {}", theirs[case]));
+    let mut judged = Vec::new();
+    for layout in [Layout::Combined(Flavor::Milena), Layout::Apart] {
+        let stage = Stage::start(layout).await;
+        assert_eq!(stage.untested().await, BTreeSet::new());
+        judged.push((layout, tokio::spawn(stage.judge())));
     }
-    eprintln!("{} refusals compared", ours.len());
-    assert!(wrong.is_empty(), "{} of {}:\n{}", wrong.len(), ours.len(), wrong.join("\n"));
+    let (theirs, mut wrong) = Stage::start(Layout::Combined(Flavor::Kafka)).await.judge().await;
+    for (layout, task) in judged {
+        let (ours, our_wrong) = task.await.unwrap();
+        wrong.extend(our_wrong);
+        for (case, answer) in ours.iter().filter(|(case, answer)| **answer != theirs[*case]) {
+            wrong.push(format!("{layout:?}: {case}\n  ours:    {answer}\n  Kafka's: {}", theirs[case]));
+        }
+    }
+    eprintln!("{} refusals compared", theirs.len());
+    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
