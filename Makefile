@@ -25,9 +25,10 @@ setup: ## install the Debian packages that are missing
 build: ## release binaries of broker, operator and tools
 	cargo build --release --locked -p milena-broker -p milena-operator -p milena-tools
 
-# Tests and the demo run these processes: compiled soon, not fast. One set of packages a profile: another set means other
-# features, and all anew.
-BINARIES := cargo build --locked -p milena-broker -p milena-operator -p milena-tools
+# Tests and the demo run these processes: compiled soon, not fast. Both commands select the same features, so that each library
+# is compiled once: the whole workspace, with the dependencies of its tests, which `--examples` turns on.
+BINARIES := cargo build --locked --workspace --bins --examples
+TEST := cargo test --locked --workspace
 .PHONY: binaries
 binaries:
 	$(BINARIES)
@@ -43,20 +44,22 @@ lint: ## formatting, clippy, house rules
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo fmt --all --check --manifest-path tests/sim/Cargo.toml
 	cargo clippy --locked --manifest-path tests/sim/Cargo.toml --workspace --all-targets -- -D warnings
-	cargo test --locked -p milena-tests --test tidy --test reference
+	$(TEST) --test tidy --test reference
 	tests/kubernetes/progress.py Kubernetes='tests/kubernetes/tools.sh clients'
 	tests/python.sh
 	helm lint --strict --quiet charts/milena
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
 	cd examples/truck_gps && go vet ./...
 
+TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-monitoring test-packages test-operator
 .PHONY: test
-test: setup test-unit test-sim test-broker test-cluster test-clients test-console test-monitoring test-packages test-operator ## all tests that need no cluster of pods
+test: setup $(TESTS) ## all tests that need no cluster of pods
 
 .PHONY: test-unit
 test-unit: ## unit tests, house rules, golden vectors
-	cargo test --locked --workspace --exclude milena-tests
-	cargo test --locked -p milena-tests --lib --test tidy --test golden --test fuzz
+	$(TEST) --lib --bins --test tidy --test golden --test fuzz
+	$(TEST) --exclude milena-tests --test '*'
+	$(TEST) --doc
 	cd examples/truck_gps && go test ./...
 
 .PHONY: test-sim
@@ -66,29 +69,29 @@ test-sim: ## a share of the simulation's seeds, and mistakes that it must find
 .PHONY: test-broker
 test-broker: kafka binaries ## crashes and hostile bytes against a broker process
 	@tests/clients/install.sh
-	cargo test --locked -p milena-tests --test broker -- --test-threads=2
-	cargo test --locked -p milena-tests --test differential
-	cargo test --locked -p milena-tests --test soak
+	$(TEST) --test broker -- --test-threads=2
+	$(TEST) --test differential
+	$(TEST) --test soak
 
 .PHONY: test-cluster
 test-cluster: kafka binaries ## clusters of several processes, and quorums shared with Apache Kafka
 	@tests/clients/install.sh
-	cargo test --locked -p milena-tests --test cluster -- --test-threads=2
-	cargo test --locked -p milena-tests --test disks -- --test-threads=1
-	cargo test --locked -p milena-tests --test quorum -- --test-threads=2
-	cargo test --locked -p milena-tests --test checker
+	$(TEST) --test cluster -- --test-threads=2
+	$(TEST) --test disks -- --test-threads=1
+	$(TEST) --test quorum -- --test-threads=2
+	$(TEST) --test checker
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"
 	MILENA_DISKS_TRIES=$(or $(TRIES),20) MILENA_DISKS_FLAVORS=$(or $(FLAVORS),milena) MILENA_DISKS_CASES='$(CASES)' \
-		cargo test --locked -p milena-tests --test disks acknowledged -- --nocapture
+		$(TEST) --test disks acknowledged -- --nocapture
 
 .PHONY: checker
 checker: kafka binaries ## faults on a cluster, and a verdict on the history of its clients: SEED=7 SECONDS=600 BROKERS=5
 	@tests/clients/install.sh
 	MILENA_CHECKER_SEED=$(or $(SEED),1) MILENA_CHECKER_SECONDS=$(or $(SECONDS),600) \
 		MILENA_CHECKER_BROKERS=$(or $(BROKERS),3) MILENA_CHECKER_RATE=$(or $(RATE),200) \
-		cargo test --locked -p milena-tests --test checker -- --nocapture
+		$(TEST) --test checker -- --nocapture
 
 .PHONY: checker-broken
 checker-broken: kafka ## brokers that break a promise, each caught by the checker: BROKEN="acks truncation votes guard reply stable"
@@ -103,40 +106,40 @@ sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, 
 .PHONY: differential
 differential: kafka binaries ## random requests to both brokers, answers compared: SEED=7 STEPS=20000
 	MILENA_DIFFERENTIAL_SEED=$(or $(SEED),1) MILENA_DIFFERENTIAL_STEPS=$(or $(STEPS),5000) \
-		cargo test --locked -p milena-tests --test differential -- --nocapture
+		$(TEST) --test differential -- --nocapture
 
 .PHONY: quotas
 quotas: kafka binaries ## how exactly each quota of clients holds over time: SECONDS=60
 	MILENA_QUOTA_SECONDS=$(or $(SECONDS),60) \
-		cargo test --locked -p milena-tests --test broker quotas::rates -- --test-threads=1 --nocapture
+		$(TEST) --test broker quotas::rates -- --test-threads=1 --nocapture
 
 .PHONY: soak
 soak: kafka binaries ## a long mixed life with kills, acknowledged records compared at every start: SEED=7 SOAK_SECONDS=600
 	@tests/clients/install.sh
 	MILENA_SOAK_SEED=$(or $(SEED),1) MILENA_SOAK_SECONDS=$(or $(SOAK_SECONDS),600) \
-		cargo test --locked -p milena-tests --test soak -- --nocapture
+		$(TEST) --test soak -- --nocapture
 
 .PHONY: test-clients
 test-clients: kafka binaries ## real clients of six families against a broker process
 	@tests/clients/install.sh
-	cargo test --locked -p milena-tests --test clients -- --test-threads=2
-	cargo test --locked -p milena-tests --test tools -- --test-threads=2
+	$(TEST) --test clients -- --test-threads=2
+	$(TEST) --test tools -- --test-threads=2
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; PICTURE=file keeps a picture of it
 	@tests/clients/install.sh
 	@tests/console/install.sh
-	$(if $(PICTURE),PICTURE=$(abspath $(PICTURE))) cargo test --locked -p milena-tests --test console -- --test-threads=3
+	$(if $(PICTURE),PICTURE=$(abspath $(PICTURE))) $(TEST) --test console -- --test-threads=3
 
 .PHONY: test-monitoring
 test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
 	@tests/monitoring/install.sh
-	cargo test --locked -p milena-tests --test monitoring -- --test-threads=1
+	$(TEST) --test monitoring -- --test-threads=1
 
 .PHONY: test-ecosystem
 test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of Kafdrop and the test suite of franz-go
 	@tests/kafka/install.sh ecosystem
-	cargo test --locked -p milena-tests --test ecosystem -- --test-threads=1
+	$(TEST) --test ecosystem -- --test-threads=1
 
 .PHONY: test-packages
 test-packages: binaries ## the unpacked image and the installed packages do their main job
@@ -148,11 +151,11 @@ test-packages: binaries ## the unpacked image and the installed packages do thei
 .PHONY: test-operator
 test-operator: binaries ## the operator against a real API server
 	@tests/kubernetes/progress.py Kubernetes='tests/kubernetes/tools.sh all'
-	cargo test --locked -p milena-tests --test operator -- --test-threads=2
+	$(TEST) --test operator -- --test-threads=2
 
 .PHONY: e2e
 e2e: setup compile kubernetes quick-images ## broker and operator as pods of the real Kubernetes
-	cargo test --locked -p milena-tests --test e2e -- --test-threads=1 --nocapture
+	$(TEST) --test e2e -- --test-threads=1 --nocapture
 
 .PHONY: kafka
 kafka: ## the jars of Apache Kafka: its tools and serializers are the oracle
@@ -252,20 +255,22 @@ bench-operator: setup build ## what 10,000 topics and 200 clusters cost the oper
 	MILENA_SCALE_TOPICS=$(or $(TOPICS),10000) MILENA_SCALE_CLUSTERS=$(or $(CLUSTERS),200) \
 		MILENA_SCALE_IDLE=60 MILENA_DRIFT_INTERVAL=30 \
 		MILENA_BROKER=$(RELEASE)/milena-broker MILENA_OPERATOR=$(RELEASE)/milena-operator \
-		cargo test --locked -p milena-tests --test operator -- --nocapture scale::
+		$(TEST) --test operator -- --nocapture scale::
 
 .PHONY: bench-start
 bench-start: ## start-up time and idle memory of the broker
 	cargo build --release --locked -p milena-broker
 	bench/start.sh $(RELEASE)/milena-broker
 
-# The tests with pods wait most of the time, and these mostly compile, so both run side by side.
-BESIDE_PODS := test-unit test-sim test-broker
-FOR_PODS := setup compile kubernetes quick-images
+# Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them. Tests
+# that bind Kafka's fixed ports stay in the second lane. `kubernetes-check` compares the whole machine, so it runs alone.
+# Incremental compilation only slows down a build that happens once.
+PREPARED := setup compile kubernetes quick-images
+FIRST_LANE := e2e demo kubernetes-down test-cluster
+SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
-ci: setup lint $(FOR_PODS) ## everything, quick checks first
-	cargo test --locked -p milena-tests --test e2e --no-run
-	$(MAKE) $(FOR_PODS:%=--old-file=%) e2e demo > $(CACHE)/pods.log 2>&1 & \
-		status=0; $(MAKE) kafka $(BESIDE_PODS) || status=$$?; wait $$! || status=$$?; cat $(CACHE)/pods.log; exit $$status
+ci: export CARGO_INCREMENTAL := 0
+ci: setup lint $(PREPARED) ## everything, quick checks first
+	$(TEST) --test e2e --no-run
+	tests/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(PREPARED) binaries)' '$(FIRST_LANE)' '$(SECOND_LANE)'
 	$(MAKE) kubernetes-check
-	$(MAKE) $(BESIDE_PODS:%=--old-file=%) test

@@ -31,7 +31,7 @@ catch() {
   local begun=$SECONDS
   for seed in 1 2 3 4 5; do
     if MILENA_BROKEN=$broken MILENA_CHECKER_FAULTS=${faults_of[$broken]} MILENA_CHECKER_SEED=$seed MILENA_CHECKER_SECONDS=30 \
-      cargo test --locked -p milena-tests --test checker -- --nocapture acknowledged > "$log" 2>&1; then
+      cargo test --locked --workspace --test checker -- --nocapture acknowledged > "$log" 2>&1; then
       continue
     fi
     if grep -E '^ +[1-9][0-9]*  anomalies( of transactions.*)?$' "$log" > /dev/null; then
