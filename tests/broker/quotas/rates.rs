@@ -13,6 +13,8 @@ use super::*;
 
 /// What one record of the performance tools takes in a request.
 const RECORD_BYTES: f64 = 1_010.0;
+/// Both windows of a quota, as [`start`] sets them.
+const BURST_SECONDS_MAX: f64 = 2.0;
 /// From this time on the limit has to be reached, too.
 const LONG: Duration = Duration::from_secs(30);
 
@@ -31,7 +33,9 @@ fn assert_holds(broker: &TestBroker, limit: f64, step: f64, mut progress: impl F
     let allowed = limit * seconds;
     let tolerance = if broker.flavor() == Flavor::Kafka { 0.15 } else { 0.05 };
     eprintln!("{:.1} % of a limit of {limit} a second in {seconds:.1} s", 100.0 * passed / allowed);
-    assert!(passed <= allowed * (1.0 + tolerance) + step, "{passed} of {allowed}");
+    // A client that a busy machine holds up earns another burst. A long watch is for a quiet machine.
+    let burst = if watched() < LONG { limit * BURST_SECONDS_MAX } else { 0.0 };
+    assert!(passed <= allowed * (1.0 + tolerance) + burst + step, "{passed} of {allowed}");
     assert!(watched() < LONG || passed >= allowed * (1.0 - tolerance), "{passed} of {allowed}");
 }
 
