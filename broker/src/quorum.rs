@@ -238,7 +238,7 @@ impl QuorumHandle {
                 let image = committed.borrow_and_update().clone();
                 let delta = MetadataDelta::between(&self.image(), &image);
                 if !delta.is_empty() {
-                    task::block_in_place(|| apply(&delta, &image));
+                    task::block_beside_others(|| apply(&delta, &image)).await;
                 }
                 self.0.image.store(image.clone());
                 self.0.applied.send_replace(image.next_offset());

@@ -22,7 +22,13 @@ pub(crate) use tokio::{
 };
 
 #[cfg(feature = "simulation")]
-pub(crate) use milena_world::task::{block_in_place, spawn, spawn_blocking};
+pub(crate) use milena_world::task::{block_beside_others, block_in_place, spawn, spawn_blocking};
+
+/// [`block_in_place`] for work whose results other tasks see before it returns. The simulation lets those run meanwhile.
+#[cfg(not(feature = "simulation"))]
+pub(crate) async fn block_beside_others(work: impl FnOnce()) {
+    block_in_place(work);
+}
 
 /// Runs `future`, whose work is needed until the process ends.
 pub(crate) fn keep(name: &'static str, future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {

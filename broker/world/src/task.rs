@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
@@ -9,6 +10,9 @@ use crate::{CURRENT, HostId, SKEW_MS, State, with};
 
 /// A task that could run gives way to others once in so many times, so that seeds differ in their interleavings.
 const YIELD_ONE_IN: u64 = 16;
+/// Work that blocks is slow once in so many times, and then takes up to so long.
+const SLOW_ONE_IN: u64 = 4;
+const SLOW_MS_MAX: u64 = 50;
 
 /// Runs a future on the host whose task calls.
 ///
@@ -50,6 +54,16 @@ pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
 /// Does `work`.
 pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     work()
+}
+
+/// Does `work`, and sometimes returns late: on a machine, other threads go on and see what it has done so far.
+pub async fn block_beside_others(work: impl FnOnce()) {
+    work();
+    let late_ms =
+        with(|world| world.random.one_in(SLOW_ONE_IN).then(|| world.random.between(1, SLOW_MS_MAX)));
+    if let Some(late_ms) = late_ms {
+        tokio::time::sleep(Duration::from_millis(late_ms)).await;
+    }
 }
 
 /// The host whose task is polled.
