@@ -88,7 +88,7 @@ pub(crate) struct Broker {
 impl Broker {
     /// Locks the log directories and starts the quorum. Controllers' listeners may then be served. `carry_out` does what
     /// coordinators of transactions want to happen elsewhere.
-    pub(crate) async fn open<E: Fn(Effect) + Send + Sync + 'static>(
+    pub(crate) async fn open<E: Fn(Effect, CancellationToken) + Send + Sync + 'static>(
         config: Arc<Config>,
         disk: Arc<dyn Disk>,
         metrics: Metrics,
@@ -108,6 +108,7 @@ impl Broker {
             let surroundings = coordinator::Surroundings {
                 node_id: config.node_id,
                 image: Arc::new(move || images.image()),
+                applied: quorum.applied_ends(),
                 partitions: hosted,
             };
             Self {
@@ -190,12 +191,20 @@ impl Broker {
             self.partitions.lost_are_known(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
-            let (broker, stop) = (self.clone(), stop.clone());
-            task::keep("logs of share coordinators", async move {
-                stop.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
-            });
+            self.maintain_coordinators(stop);
         }
         Ok(())
+    }
+
+    fn maintain_coordinators(self: &Arc<Self>, stop: &CancellationToken) {
+        let (broker, ended) = (self.clone(), stop.clone());
+        task::keep("logs of share coordinators", async move {
+            ended.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
+        });
+        let (broker, ended) = (self.clone(), stop.clone());
+        task::keep("missing coordinators", async move {
+            ended.run_until_cancelled(broker.transactions.keep_running()).await;
+        });
     }
 
     /// Acts on every new image from now on.

@@ -4,6 +4,7 @@
 //! Called by the handlers of APIs with the group, or transactional id, they are about, and by whoever follows the metadata image.
 //! A key belongs to the partition that its hash names; the leader of that partition coordinates it.
 //!
+//! - A coordinator begins once the broker's metadata has its leadership, so it never decides by older metadata.
 //! - While a coordinator reads its log, callers wait for a moment and then hear COORDINATOR_LOAD_IN_PROGRESS.
 //! - Where this broker does not lead, they hear NOT_COORDINATOR and look the coordinator up again.
 
@@ -16,17 +17,18 @@ use milena_core::group::Coordinator;
 use milena_core::machine::Question;
 use milena_core::metadata::{MetadataDelta, MetadataImage, topic_name};
 use milena_core::transaction::{Effect, Transactions};
-use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use milena_protocol::{ErrorCode, PartitionIndex};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::partitions::Partitions;
 use journal::Journal;
 pub(crate) use kind::Kind;
 use kind::Settings;
 use led::Led;
-use task::{CALLS_MAX, Call, Effects, Images, Terms};
+pub(crate) use surroundings::Surroundings;
+use surroundings::Term;
+use task::{CALLS_MAX, Call, Effects, Terms};
 
 pub(crate) use groups::end as end_batch;
 
@@ -35,6 +37,7 @@ mod journal;
 mod kind;
 mod led;
 mod shares;
+mod surroundings;
 mod task;
 mod transactions;
 
@@ -48,15 +51,6 @@ const LOAD_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a coordinator that ended by itself stays down: its log may be one that cannot be read.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
-/// What coordinators need of their broker.
-#[derive(Clone)]
-pub(crate) struct Surroundings {
-    pub(crate) node_id: NodeId,
-    /// The metadata that this broker has acted on.
-    pub(crate) image: Images,
-    pub(crate) partitions: Partitions,
-}
-
 /// The coordinators of one kind that run here.
 pub(crate) struct Coordinators<K: Kind> {
     surroundings: Surroundings,
@@ -69,10 +63,6 @@ pub(crate) struct Coordinators<K: Kind> {
     /// No more are started, and nothing more is carried out.
     stopped: CancellationToken,
 }
-
-/// The leadership that a coordinator lives and dies with: the first of its epochs. Another may begin with the same leader,
-/// as when a reassignment ends.
-type Term = (TopicId, LeaderEpoch);
 
 /// One coordinator.
 struct Running<K: Kind> {
@@ -94,7 +84,7 @@ impl Coordinators<Coordinator> {
     /// Those of groups, none so far.
     pub(crate) fn of_groups(surroundings: Surroundings, properties: &Properties) -> Self {
         let settings = groups::settings(surroundings.node_id, properties);
-        Self::new(surroundings, settings, Arc::new(|never| match never {}))
+        Self::new(surroundings, settings, Arc::new(|never, _| match never {}))
     }
 }
 
@@ -103,7 +93,7 @@ impl Coordinators<Transactions> {
     pub(crate) fn of_transactions(
         surroundings: Surroundings,
         properties: &Properties,
-        carry_out: impl Fn(Effect) + Send + Sync + 'static,
+        carry_out: impl Fn(Effect, CancellationToken) + Send + Sync + 'static,
     ) -> Self {
         Self::new(surroundings, transactions::settings(properties), Arc::new(carry_out))
     }
@@ -149,11 +139,7 @@ impl<K: Kind> Coordinators<K> {
         let led = image.partition(K::TOPIC, partition).filter(|led| led.leader == self.surroundings.node_id);
         led.ok_or(ErrorCode::NotCoordinator)?;
         drop(image);
-        // Its log may have been missing, or failed, when this broker began to lead.
-        if let Ok((term, led)) = led_here(&self.surroundings.partitions, K::TOPIC, partition) {
-            let stays = |running: &Running<K>| running.term != term || !running.may_start_again();
-            self.start_unless(partition, term, led, stays);
-        }
+        self.revive(partition);
         let calls = self.ready(partition).await?;
         answer::<K, Q>(ask(&calls, question.into_request()).await)
     }
@@ -169,13 +155,6 @@ impl<K: Kind> Coordinators<K> {
             answer::<K, Q>(ask(&calls, question.clone().into_request()).await)
         });
         futures::future::join_all(asked).await
-    }
-
-    /// Whether this broker still coordinates `key`.
-    pub(crate) fn coordinates(&self, key: &str) -> bool {
-        let image = self.image();
-        let leader = Self::partition_of(&image, key).and_then(|partition| image.leader(K::TOPIC, partition));
-        leader == Some(self.surroundings.node_id) && !self.stopped.is_cancelled()
     }
 
     fn image(&self) -> Arc<MetadataImage> {
@@ -214,7 +193,7 @@ impl<K: Kind> Coordinators<K> {
         let all = image.topic(K::TOPIC).into_iter().flat_map(|topic| topic.partitions());
         let mut led = BTreeMap::new();
         for (index, _) in all.filter(|(_, partition)| partition.leader == self.surroundings.node_id) {
-            match led_here(&self.surroundings.partitions, K::TOPIC, index) {
+            match self.surroundings.led_here(K::TOPIC, index) {
                 Ok(here) => drop(led.insert(index, here)),
                 Err(code) => tracing::warn!(%code, %index, "partition of a coordinator is not there yet"),
             }
@@ -224,6 +203,22 @@ impl<K: Kind> Coordinators<K> {
             self.start_unless(index, term, led, |running| running.term == term);
         }
         self.forget_topics(delta);
+    }
+
+    /// Starts the missing coordinators, again and again: open transactions must end even if no client calls.
+    pub(crate) async fn keep_running(&self) {
+        loop {
+            tokio::time::sleep(RESTART_PAUSE).await;
+            let count = self.image().topic(K::TOPIC).map_or(0, |topic| topic.partition_count());
+            (0..count).for_each(|index| self.revive(PartitionIndex(index)));
+        }
+    }
+
+    /// Starts the coordinator of a partition led here whose log was missing, or failed, when the term began.
+    fn revive(&self, index: PartitionIndex) {
+        if let Ok((term, led)) = self.surroundings.led_here(K::TOPIC, index) {
+            self.start_unless(index, term, led, |running| running.term != term || !running.may_start_again());
+        }
     }
 
     fn start_unless(&self, index: PartitionIndex, term: Term, led: Led, stays: impl Fn(&Running<K>) -> bool) {
@@ -245,7 +240,12 @@ impl<K: Kind> Coordinators<K> {
             epoch: term.1,
         };
         let run = task::run(journal, terms, received, serves, stop.clone());
-        let task = crate::task::keep("coordinator", run);
+        let reached = stop.clone().run_until_cancelled_owned(self.surroundings.clone().reached(index, term));
+        let task = crate::task::keep("coordinator", async move {
+            if reached.await.is_some() {
+                run.await;
+            }
+        });
         tracing::debug!(topic = K::TOPIC, %index, "coordinator started");
         Running { term, calls, ready, stop, task, started: Instant::now() }
     }
@@ -304,13 +304,6 @@ async fn ask<K: Kind>(calls: &mpsc::Sender<Call<K>>, request: K::Request) -> Res
     let (answer, answered) = oneshot::channel();
     calls.send(Call { request, answer }).await.map_err(|_| ErrorCode::NotCoordinator)?;
     answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
-}
-
-/// The partition as this broker leads it.
-fn led_here(partitions: &Partitions, topic: &str, index: PartitionIndex) -> Result<(Term, Led), ErrorCode> {
-    let partition = partitions.of(topic, index)?;
-    let since = partition.progress().led_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
-    Ok(((partition.topic_id, since), Led::new(partition, since)))
 }
 
 /// Java's `String.hashCode`: over UTF-16 units, wrapping.

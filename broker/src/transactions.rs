@@ -10,6 +10,7 @@ use milena_core::metadata::MetadataImage;
 use milena_core::metadata::features::TRANSACTION_VERSION;
 use milena_core::transaction::{AddPartitions, Effect, Producer, TimeOut, TopicPartition, Transactions};
 use milena_protocol::{ErrorCode, ProducerId};
+use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::task;
@@ -75,11 +76,10 @@ pub(crate) fn by_topic<'a>(
     topics
 }
 
-/// Carries out the effects of coordinators, each in a task that ends with them.
-pub(crate) fn carry_out(broker: Weak<Broker>) -> impl Fn(Effect) + Send + Sync + 'static {
-    move |effect| {
+/// Carries out the effects of coordinators, each in a task that ends with its coordinator.
+pub(crate) fn carry_out(broker: Weak<Broker>) -> impl Fn(Effect, CancellationToken) + Send + Sync + 'static {
+    move |effect, ended| {
         let Some(broker) = broker.upgrade() else { return };
-        let stopped = broker.transactions.stopped().clone();
         task::spawn(async move {
             let work = async {
                 match effect {
@@ -87,7 +87,7 @@ pub(crate) fn carry_out(broker: Weak<Broker>) -> impl Fn(Effect) + Send + Sync +
                     Effect::TimeOut(id, producer) => time_out(&broker, id, producer).await,
                 }
             };
-            stopped.run_until_cancelled(work).await;
+            ended.run_until_cancelled(work).await;
         });
     }
 }

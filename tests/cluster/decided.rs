@@ -108,6 +108,22 @@ fn decisions_of_apache_kafka_are_carried_out() {
     produce(&cluster, next);
 }
 
+/// With many coordinators to start, the first ones run long before the broker has acted on the whole change of leaders.
+#[test]
+fn decision_outlives_a_broker_with_many_coordinators() {
+    let mut cluster = prepare(Flavor::Milena);
+    // The id is in partition 9.
+    cluster.configure(COORDINATOR, &[("transaction.state.log.num.partitions", "1038")]).unwrap();
+    let producer = begin(&mut cluster);
+    cluster.kill(LEADER);
+    commit(&cluster, producer);
+    cluster.kill(COORDINATOR);
+    for id in [COORDINATOR, LEADER] {
+        cluster.restart(id).unwrap();
+    }
+    await_commit(&cluster);
+}
+
 /// While no controller can give the partition of the coordinator to another broker, it stays where its disk is full.
 #[test]
 fn transaction_ends_once_the_coordinator_has_room() {

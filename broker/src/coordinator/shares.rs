@@ -26,7 +26,7 @@ impl Coordinators<ShareStates> {
             commit_timeout: Duration::from_millis(timeout_ms.unsigned_abs().into()),
             compression: i16::try_from(codec).ok().and_then(Compression::from_id).unwrap_or_default(),
         };
-        Self::new(surroundings, settings, Arc::new(|never| match never {}))
+        Self::new(surroundings, settings, Arc::new(|never, _| match never {}))
     }
 
     /// Shortens the logs of the coordinators that run here, again and again.

@@ -1,8 +1,8 @@
 //! The task of one coordinator: load the log, then handle, append, replay, and answer once it is committed.
 //!
 //! It ends when it is told to or when the log refuses it as leader; whoever waits then hears NOT_COORDINATOR, and the
-//! next leader rebuilds the machine from the log. Effects of a step are carried out once its records are committed; those of a
-//! lost leadership are dropped, since the next leader names them again.
+//! next leader rebuilds the machine from the log. Effects of a step are carried out once its records are committed. They end
+//! with the task, since the next coordinator names them again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -33,8 +33,8 @@ pub(crate) struct Call<K: Machine> {
     pub(super) answer: oneshot::Sender<Result<K::Reply, ErrorCode>>,
 }
 
-/// Carries out what a machine wants to happen elsewhere.
-pub(super) type Effects<K> = Arc<dyn Fn(<K as Machine>::Effect) + Send + Sync>;
+/// Carries out what a machine wants to happen elsewhere, until the token shows that its coordinator has ended.
+pub(super) type Effects<K> = Arc<dyn Fn(<K as Machine>::Effect, CancellationToken) + Send + Sync>;
 
 /// Returns the newest metadata.
 pub(super) type Images = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
@@ -63,6 +63,7 @@ pub(super) async fn run<K: Kind, J: Journal>(
     ready: watch::Sender<bool>,
     stop: CancellationToken,
 ) {
+    let _ends_effects = stop.clone().drop_guard();
     let loaded = tokio::select! {
         loaded = load::<K, J>(journal.clone(), terms.settings.machine.clone()) => loaded,
         () = stop.cancelled() => return,
@@ -83,6 +84,7 @@ pub(super) async fn run<K: Kind, J: Journal>(
         settings: terms.settings,
         effects: terms.effects,
         image: terms.image,
+        stop: stop.clone(),
     };
     let now = serving.now();
     let first = serving.machine.begin(now, terms.epoch);
@@ -134,6 +136,7 @@ struct Serving<K: Kind, J> {
     settings: Settings<K::Settings>,
     effects: Effects<K>,
     image: Images,
+    stop: CancellationToken,
     waiting: HashMap<Ticket, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
     parked: VecDeque<Parked<K>>,
     /// Effects that wait until everything below an offset is committed, however long that takes.
@@ -253,7 +256,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
     fn carry_out(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
         committed.map_err(|_| Resigned)?;
         let (_, effects) = self.due.pop_front().unwrap_or_default();
-        effects.into_iter().for_each(|effect| (self.effects)(effect));
+        effects.into_iter().for_each(|effect| (self.effects)(effect, self.stop.clone()));
         Ok(())
     }
 

@@ -11,16 +11,18 @@ use milena_core::group::{
 use milena_core::partition::AppendOrigin;
 use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
-use milena_protocol::messages::metadata_records::PartitionChangeRecord;
 use milena_protocol::records::{BatchBuilder, Compression, ControlRecordType, NewRecord, RecordBatch};
-use milena_protocol::{Message as _, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
+use milena_protocol::{
+    LeaderEpoch, Message as _, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
+};
 use milena_storage::MemDisk;
 
 use super::kind::Settings;
 use super::task::{self, Terms};
 use super::*;
 use crate::partition::tests::{lead, mk_partition};
-use crate::partitions::tests::{mk_image_of, open};
+
+mod leadership;
 
 /// A log in memory.
 #[derive(Clone, Default)]
@@ -119,7 +121,7 @@ fn begin(
     let settings = Settings { machine: groups, commit_timeout, compression: Compression::None };
     let terms = Terms {
         settings,
-        effects: Arc::new(|never| match never {}),
+        effects: Arc::new(|never, _| match never {}),
         image: Arc::new(Arc::default),
         epoch: LeaderEpoch(0),
     };
@@ -383,29 +385,6 @@ async fn log_of_a_coordinator_goes_on_with_its_leader_in_another_epoch() {
     let refusal = ErrorCode::NotLeaderOrFollower;
     assert_eq!(led.committed(end).await, Err(refusal), "another may have led in epoch 2");
     assert_eq!((led.append(&batch, AppendOrigin::Coordinator), led.read(end)), (Err(refusal), Err(refusal)));
-}
-
-#[tokio::test]
-async fn coordinator_stays_when_another_epoch_begins_with_its_leader() {
-    let before = mk_image_of(OFFSETS_TOPIC, 1);
-    let partitions = open(&MemDisk::new(), &before).await;
-    let surroundings =
-        Surroundings { node_id: NodeId(1), image: Arc::new(Arc::default), partitions: partitions.clone() };
-    let coordinators = Coordinators::of_groups(surroundings, &Properties::default());
-    coordinators.apply(&MetadataDelta::between(&MetadataImage::default(), &before), &before);
-    let calls = coordinators.ready(PartitionIndex(0)).await.unwrap();
-    let mut after = before.clone();
-    let topic_id = before.topic(OFFSETS_TOPIC).unwrap().id.0;
-    let same_leader = PartitionChangeRecord { partition_id: 0, topic_id, leader: 1, ..Default::default() };
-    after.replay(Offset(2), &same_leader.into()).unwrap();
-    let delta = MetadataDelta::between(&before, &after);
-    partitions.apply(&delta, &after);
-    assert_eq!(
-        partitions.of(OFFSETS_TOPIC, PartitionIndex(0)).unwrap().progress().leader_epoch,
-        LeaderEpoch(1)
-    );
-    coordinators.apply(&delta, &after);
-    assert!(calls.same_channel(&coordinators.ready(PartitionIndex(0)).await.unwrap()));
 }
 
 #[test]

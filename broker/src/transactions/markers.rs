@@ -1,8 +1,8 @@
 //! Writes the markers of decided transactions.
 //!
-//! The decision stands, so the tries do not end while this broker coordinates the id: pauses grow to [`PAUSE_MAX`]. What one
-//! leader has written is not sent again. Partitions that the metadata has not had for [`MISSING_FOR`] were deleted, with their
-//! part of the transaction.
+//! The decision stands, so the tries end only with the coordinator that made or loaded it: pauses grow to [`PAUSE_MAX`].
+//! What one leader has written is not sent again. Partitions that the metadata has not had for [`MISSING_FOR`] were deleted,
+//! with their part of the transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,9 +41,6 @@ pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
         }
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
-        if !broker.transactions.coordinates(&markers.id) {
-            return;
-        }
     }
 }
 
