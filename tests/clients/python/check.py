@@ -5,6 +5,7 @@ Usage: check.py BOOTSTRAP TOPIC PARTITIONS FIRST PRODUCERS CONSUMERS RATE
 Producers write about RATE records a second each until SIGTERM; everything is acknowledged when it ends.
 """
 
+import faulthandler
 import os
 import random
 import signal
@@ -16,6 +17,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 # How long a flush may take after the end of the last fault.
 PATIENCE_S = 120
 TICK_S = 0.02
+# A reader that takes longer to end is blocked inside librdkafka, whose calls here all have a time-out.
+BLOCKED_S = 10
 
 bootstrap, topic = sys.argv[1:3]
 partitions, first, producers, consumers, rate = map(int, sys.argv[3:])
@@ -93,6 +96,7 @@ is_written.wait()
 for thread in writers:
     thread.join()
 is_read.set()
+faulthandler.dump_traceback_later(BLOCKED_S)
 for thread in readers:
     thread.join()
 sys.stdout.flush()
