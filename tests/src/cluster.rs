@@ -235,14 +235,15 @@ impl TestCluster {
     /// If it does not end in time, or with a status that says it failed.
     pub fn stop(&mut self, id: i32) {
         let is_kafka = self.node(id).flavor == Flavor::Kafka;
-        let is_controller = self.node(id).role == Role::Controller;
         self.node_mut(id).end(|process| {
-            let was_running = process.ended().is_none();
             let status = process.terminate(PATIENCE);
             // Java passes the signal on as 128 + 15. A controller of Kafka that already follows the log may still be starting; the
-            // signal then closes what its other threads use, and it halts with one of several exceptions.
-            let has_halted = is_controller && was_running && status.code() == Some(1);
-            assert!(status.success() || (is_kafka && (status.code() == Some(143) || has_halted)), "{status}");
+            // signal then makes it remove a publisher that it has yet to install, and it halts.
+            let was_starting = || process.lines().iter().any(|line| line.contains("which is not installed"));
+            assert!(
+                status.success() || (is_kafka && (status.code() == Some(143) || was_starting())),
+                "{status}"
+            );
         });
     }
 
