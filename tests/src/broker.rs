@@ -142,9 +142,7 @@ impl TestBroker {
     /// # Panics
     /// If it does not end in time, or with a status that says it failed.
     pub fn stop(&mut self) {
-        let status = self.process.terminate(PATIENCE);
-        // Java passes the signal on as 128 + 15.
-        assert!(status.success() || (self.flavor == Flavor::Kafka && status.code() == Some(143)), "{status}");
+        terminate(self.flavor, &mut self.process);
     }
 
     /// Starts it again on the same data and port, and waits until it serves.
@@ -269,6 +267,8 @@ pub(crate) fn spawn(
         Flavor::Kafka => java::java(),
     };
     if flavor == Flavor::Kafka {
+        let logging = paths::repository().join("tests/kafka/log4j2.properties");
+        command.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
         command.arg(allowed_urls(directory)?).arg("kafka.Kafka");
     }
     command.arg(directory.join("server.properties")).current_dir(directory);
@@ -281,4 +281,14 @@ pub(crate) fn spawn(
         Some(host) => host.enter(&command),
         None => command,
     })
+}
+
+/// Ends a server in order.
+///
+/// # Panics
+/// If it does not end in time, or with a status that says it failed.
+pub(crate) fn terminate(flavor: Flavor, process: &mut Process) {
+    let status = process.terminate(PATIENCE);
+    // Java passes the signal on as 128 + 15.
+    assert!(status.success() || (flavor == Flavor::Kafka && status.code() == Some(143)), "{status}");
 }

@@ -13,7 +13,7 @@ use milena_protocol::NodeId;
 use tempfile::TempDir;
 
 use crate::Process;
-use crate::broker::{Flavor, PATIENCE, WITHOUT, format_with};
+use crate::broker::{Flavor, PATIENCE, WITHOUT, format_with, terminate};
 use crate::network::Network;
 use crate::ports::free_port;
 use crate::wait::{eventually, within};
@@ -234,16 +234,14 @@ impl TestCluster {
     /// # Panics
     /// If it does not end in time, or with a status that says it failed.
     pub fn stop(&mut self, id: i32) {
-        let is_kafka = self.node(id).flavor == Flavor::Kafka;
+        let Node { flavor, role, .. } = *self.node(id);
         self.node_mut(id).end(|process| {
-            let status = process.terminate(PATIENCE);
-            // Java passes the signal on as 128 + 15. A controller of Kafka that already follows the log may still be starting; the
-            // signal then makes it remove a publisher that it has yet to install, and it halts.
-            let was_starting = || process.lines().iter().any(|line| line.contains("which is not installed"));
-            assert!(
-                status.success() || (is_kafka && (status.code() == Some(143) || was_starting())),
-                "{status}"
-            );
+            // Kafka's controller follows the log before its start is complete, and halts with status 1 if the signal comes
+            // between the two. A broker of Kafka serves only once its controller has started.
+            if (flavor, role) == (Flavor::Kafka, Role::Controller) {
+                process.line_with("Kafka Server started", PATIENCE);
+            }
+            terminate(flavor, process);
         });
     }
 
