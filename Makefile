@@ -160,6 +160,7 @@ e2e: setup compile kubernetes quick-images ## broker and operator as pods of the
 .PHONY: kafka
 kafka: ## the jars of Apache Kafka: its tools and serializers are the oracle
 	@tests/kafka/install.sh
+	@tests/kafka/archive.sh
 
 .PHONY: docs
 docs: ## regenerate the page of every configuration key

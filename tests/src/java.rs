@@ -9,7 +9,8 @@ use anyhow::{Context, ensure};
 
 use crate::paths;
 
-/// `java` with Kafka's class path, without the class to run. Heap and compiler are those of a short-lived small program.
+/// `java` with Kafka's class path, without the class to run. Heap and compiler are those of a short-lived small program,
+/// and the classes come from the archive that `make kafka` wrote.
 ///
 /// # Panics
 /// If the jars are missing.
@@ -26,6 +27,7 @@ pub fn java_with(classes: &Path) -> Command {
     assert!(libs.exists(), "{} is missing: make kafka", libs.display());
     let mut command = Command::new("java");
     command.args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]);
+    command.arg(format!("-XX:SharedArchiveFile={}", libs.with_file_name("classes.jsa").display()));
     command.arg("-Dlog4j2.level=ERROR").arg("-cp").arg(format!("{}/*:{}", libs.display(), classes.display()));
     command
 }

@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Writes Java's archive of shared classes for the jars that install.sh fetched, once per version of the jars and of Java.
+# The tests start hundreds of Kafka's tools and servers, and the archive halves the processor time of each start.
+set -euo pipefail
+cd "${XDG_CACHE_HOME:-$HOME/.cache}/milena/kafka"
+versions=$(cat pom.xml; java -version 2>&1)
+if [[ -f classes.stamp && $(< classes.stamp) == "$versions" ]]; then
+  exit 0
+fi
+echo "kafka: writing the archive of classes"
+java_home=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')
+{
+  cat "$java_home/lib/classlist"
+  for jar in libs/{kafka,scala-library,log4j,slf4j,jackson-core,jackson-databind,jopt,argparse4j,metrics-core}*.jar; do
+    python3 -m zipfile --list "$jar" | sed -n '/^META-INF/d; s/\.class .*//p'
+  done
+} > classes.list
+# Java warns about every class that needs an absent optional library, and leaves it out.
+java -Xshare:dump -Xlog:all=error -XX:SharedClassListFile=classes.list -XX:SharedArchiveFile=classes.jsa -cp "$PWD/libs/*"
+echo "$versions" > classes.stamp
