@@ -12,7 +12,7 @@ const SEARCH: &str = "400";
 /// Events that every seed has at least.
 const EVENTS_MIN: u64 = 5_000;
 /// What the share must have reached.
-const REACHED: [&str; 37] = [
+const REACHED: [&str; 41] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -32,6 +32,10 @@ const REACHED: [&str; 37] = [
     "consumers fenced",
     "shared records finished",
     "shared records delivered again",
+    "transactions committed",
+    "transactions left open",
+    "open transactions looked at",
+    "writers with a successor",
     "crashes of processes",
     "losses of power",
     "pauses",
