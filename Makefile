@@ -38,6 +38,7 @@ fmt: ## format the Rust code
 	cargo fmt --all
 
 # The longest name that helm gives a release makes none that Kubernetes refuses a Service or a Job: 63 characters.
+# Go gets the same options here, in test-unit and for the test client, so that its libraries are compiled once for the three.
 .PHONY: lint
 lint: ## formatting, clippy, house rules
 	cargo fmt --all --check
@@ -49,7 +50,7 @@ lint: ## formatting, clippy, house rules
 	tests/python.sh
 	helm lint --strict --quiet charts/milena
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
-	cd examples/truck_gps && go vet ./...
+	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
 
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-monitoring test-packages test-operator
 .PHONY: test
@@ -60,7 +61,7 @@ test-unit: ## unit tests, house rules, golden vectors
 	$(TEST) --lib --bins --test tidy --test golden --test fuzz
 	$(TEST) --exclude milena-tests --test '*'
 	$(TEST) --doc
-	cd examples/truck_gps && go test ./...
+	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
 .PHONY: test-sim
 test-sim: ## a share of the simulation's seeds, and mistakes that it must find
@@ -267,7 +268,7 @@ bench-start: ## start-up time and idle memory of the broker
 # that bind Kafka's fixed ports stay in the second lane. `kubernetes-check` compares the whole machine, so it runs alone.
 # Incremental compilation only slows down a build that happens once.
 PREPARED := setup compile kubernetes quick-images
-FIRST_LANE := e2e demo kubernetes-down test-cluster
+FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci: export CARGO_INCREMENTAL := 0
