@@ -43,17 +43,18 @@ fn kafkas_tools_read_replicas_and_metadata() {
 
     let node = cluster.node(1);
     let ids: Vec<_> = ["data", "b"].map(|name| directory_id(&node.folder().join(name))).into();
-    // Snapshots are written while others are removed.
-    eventually("a snapshot that names the directories of every replica", PATIENCE, || {
-        let snapshot = snapshot(node)?;
-        let topics = shell(&snapshot, &["ls", "/image/topics/byName"]);
-        let is_told = |index: i32| {
-            let path = format!("/image/topics/byName/{TOPIC}/{index}");
-            let told = shell(&snapshot, &["cat", &path]);
-            ids.iter().any(|id| told.contains(id.as_str()))
-        };
-        (topics.contains(TOPIC) && (0..PARTITIONS).all(is_told)).then_some(())
-    });
+    // Kafka's shell can run its command before it has published the snapshot that it read, and then finds no file. Each answer
+    // is therefore awaited by itself.
+    let await_answer = |command: &str, path: &str, is_right: &dyn Fn(&str) -> bool| {
+        eventually(&format!("the shell's answer to {command} {path}"), PATIENCE, || {
+            is_right(&shell(&snapshot(node)?, &[command, path])).then_some(())
+        });
+    };
+    await_answer("ls", "/image/topics/byName", &|topics| topics.contains(TOPIC));
+    for index in 0..PARTITIONS {
+        let names_a_directory = |partition: &str| ids.iter().any(|id| partition.contains(id.as_str()));
+        await_answer("cat", &format!("/image/topics/byName/{TOPIC}/{index}"), &names_a_directory);
+    }
 }
 
 /// The tool goes on until it is ended.
