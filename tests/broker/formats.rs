@@ -427,15 +427,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     let after = client.view();
     assert_eq!((after.offsets["there"], after.offsets["left"]), (10, 11));
     assert_eq!(after.aborted.last(), Some(&(producer.0.0, open)), "{after:?}");
-    let complaints = complaints(&broker.process().lines());
+    let complaints: Vec<_> =
+        broker.process().lines().into_iter().filter(|line| line.contains("ERROR")).collect();
     assert!(complaints.is_empty(), "{complaints:#?}");
-}
-
-/// The errors in the output of Apache Kafka, but for one that has no cause in its data: a request of the starting node can reach
-/// its own controller between the election and the activation. Kafka logs the refusal as an error and sends the request again.
-fn complaints(lines: &[String]) -> Vec<String> {
-    const NOT_YET_ACTIVE: &str = "NotControllerException: The active controller appears to be node 1.";
-    let is_early = |index: usize| lines.get(index + 1).is_some_and(|cause| cause.ends_with(NOT_YET_ACTIVE));
-    let errors = lines.iter().enumerate().filter(|(index, line)| line.contains("ERROR") && !is_early(*index));
-    errors.map(|(_, line)| line.clone()).collect()
 }

@@ -162,7 +162,10 @@ impl TestBroker {
         let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         self.settings.extend(settings);
         write_properties(self.directory.path(), &self.settings, (self.port, self.controller_port))?;
-        self.process = spawn(self.flavor, self.directory.path(), (&[], None))?;
+        // A Kafka that replays a log can register with its own controller before that is active, and logs an error then. This
+        // race shows with the quick start from the archive of classes, so a restart goes without the archive.
+        let variables = [("_JAVA_OPTIONS", "-XX:SharedArchiveFile=")];
+        self.process = spawn(self.flavor, self.directory.path(), (&variables, None))?;
         self.await_ready();
         Ok(())
     }
