@@ -373,6 +373,12 @@ impl Partition {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether an append would have to wait.
+    #[cfg(test)]
+    pub(crate) fn is_locked(&self) -> bool {
+        self.state.try_lock().is_err() || self.log().is_locked()
+    }
+
     /// The directory of the log.
     pub(crate) fn dir(&self) -> Arc<LogDir> {
         self.dir.load_full()

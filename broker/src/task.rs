@@ -83,6 +83,9 @@ pub(crate) fn in_parallel<T: Send, R: Send>(
     use std::sync::{Mutex, PoisonError};
 
     let workers = threads.min(items.len());
+    if workers <= 1 {
+        return items.into_iter().map(work).collect();
+    }
     let queue = Mutex::new(items);
     let results = Mutex::new(Vec::new());
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop();

@@ -35,6 +35,11 @@ impl Assignments {
         self.0.waiting().clone()
     }
 
+    #[cfg(test)]
+    pub(super) fn take_waiting(&self) -> BTreeMap<Key, Uuid> {
+        std::mem::take(&mut self.0.waiting())
+    }
+
     /// Tells the controller by `ask`, until `stop`. `broker` is this one and the epoch of its registration.
     pub(crate) async fn run<F>(
         self,

@@ -88,7 +88,7 @@ impl Partitions {
         }
     }
 
-    fn flush_and_sweep(&self) {
+    pub(super) fn flush_and_sweep(&self) {
         self.sweep_logs();
         for partition in self.all() {
             // A failure was told by the partition.
@@ -101,7 +101,7 @@ impl Partitions {
         }
     }
 
-    fn clean(&self) {
+    pub(super) fn clean(&self) {
         for partition in self.all() {
             match partition.clean() {
                 Ok(0) => {}

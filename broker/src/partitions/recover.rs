@@ -89,7 +89,7 @@ impl Partitions {
         task::spawn_blocking(move || partitions.close_blocking(broker_epoch)).await.context("close logs")?
     }
 
-    fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
+    pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
         if !self.0.is_recovered.load(Ordering::Acquire) {
             // The directories are as the run before left them.
             let marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.last_end?)));
@@ -129,7 +129,7 @@ impl Inner {
         usize::try_from(threads).unwrap_or(1).max(1)
     }
 
-    fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
+    pub(super) fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
         let started = Instant::now();
         let known = self.known_logs(image)?;
         let mut jobs = Vec::new();

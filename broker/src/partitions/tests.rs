@@ -18,6 +18,7 @@ use crate::partition::{Isolation, ProduceTerms, ReadRequest, TableLimits};
 mod crashes;
 mod dirs;
 mod lost;
+mod model;
 mod moves;
 
 const TOPIC: &str = "truck_gps";

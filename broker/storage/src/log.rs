@@ -245,6 +245,11 @@ impl Log {
         self.segments.load().len()
     }
 
+    /// Whether an append would have to wait. For tests that interleave calls on one thread.
+    pub fn is_locked(&self) -> bool {
+        self.writer.try_lock().is_err()
+    }
+
     /// Changes the configuration for appends to come.
     pub fn set_config(&self, config: LogConfig) {
         self.lock().config = config;

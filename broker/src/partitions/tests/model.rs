@@ -1,0 +1,74 @@
+//! Model test of one replica on the in-memory disk.
+//!
+//! A case is a topic configuration and a sequence of steps ([`steps`]). A step is an operation, and optionally a disturbance
+//! at one of its disk calls ([`disk`]): a failure, a crash, or a concurrent operation. After each step the replica
+//! ([`node`]) must agree with the model ([`expected`]). `proptest` shrinks a failing case.
+//!
+//! `MILENA_MODEL_CASES` and `MILENA_MODEL_SEED` select the cases (`make model`).
+
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
+use rustix::io::Errno;
+
+use run::Run;
+use steps::{Case, Disturbance};
+
+mod disk;
+mod expected;
+mod node;
+mod read;
+mod run;
+mod steps;
+
+/// Random sequences of a run without variables.
+const CASES: u32 = 2_000;
+/// For this many random sequences, one short sequence is run with every single failure.
+const CASES_PER_EXHAUSTIVE_CASE: u32 = 100;
+
+fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
+    let value = std::env::var(name).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is not a number")))
+}
+
+fn check(cases_divisor: u32, strategy: impl Strategy<Value = Case>, test: impl Fn(&Case)) {
+    let config = Config {
+        cases: variable("MILENA_MODEL_CASES").unwrap_or(CASES).div_ceil(cases_divisor),
+        rng_seed: RngSeed::Fixed(variable("MILENA_MODEL_SEED").unwrap_or(1)),
+        max_shrink_iters: 5_000,
+        failure_persistence: None,
+        ..Config::default()
+    };
+    let result = TestRunner::new(config).run(&strategy, |case| {
+        test(&case);
+        Ok(())
+    });
+    match result {
+        Ok(()) => {}
+        Err(TestError::Fail(reason, case)) => panic!("{reason}\nshortest case: {case}"),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn replica_agrees_with_the_model() {
+    check(1, steps::case(1..40, true), |case| {
+        Run::new(case.topic).all(&case.steps);
+    });
+}
+
+#[test]
+fn replica_agrees_with_the_model_whichever_disk_call_fails() {
+    check(CASES_PER_EXHAUSTIVE_CASE, steps::case(4..12, false), |case| {
+        for index in 0..case.steps.len() {
+            for errno in [Errno::NOSPC, Errno::MFILE, Errno::IO] {
+                for call in 0.. {
+                    let mut steps = case.steps.clone();
+                    steps[index].disturbance = Some(Disturbance::Fail { call, errno });
+                    if Run::new(case.topic).all(&steps) == 0 {
+                        break;
+                    }
+                }
+            }
+        }
+    });
+}

@@ -1,0 +1,213 @@
+//! The cases of the model test, and the strategies that generate them.
+
+use std::fmt;
+use std::ops::Range;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use rustix::io::Errno;
+
+/// Producers of each kind.
+pub(super) const PRODUCERS: u8 = 2;
+const KEYS: u8 = 3;
+
+#[derive(Debug, Clone)]
+pub(super) struct Case {
+    pub(super) topic: Topic,
+    pub(super) steps: Vec<Step>,
+}
+
+/// The configuration of the topic.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Topic {
+    pub(super) compact: bool,
+    pub(super) delete: bool,
+    /// A batch has about 75 bytes.
+    pub(super) segment_bytes: u32,
+    pub(super) retention_bytes: Option<u64>,
+    pub(super) has_retention_ms: bool,
+    /// `delete.retention.ms` is 0.
+    pub(super) drops_tombstones: bool,
+    /// `file.delete.delay.ms` is 0.
+    pub(super) removes_files_at_once: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Step {
+    pub(super) operation: Operation,
+    pub(super) disturbance: Option<Disturbance>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Operation {
+    /// The replica leads and appends the batches one by one.
+    Produce(Vec<NewBatch>),
+    /// The replica leads, and an idempotent producer sends its last batch again.
+    Retry(u8),
+    /// The replica follows. The high watermark stays `lag` batches behind; a compacted leader has a `gap` before each batch.
+    Fetch {
+        batches: Vec<NewBatch>,
+        lag: usize,
+        gap: i64,
+    },
+    /// The replica follows and removes this many batches.
+    Truncate(usize),
+    /// DeleteRecords up to this many offsets before the high watermark.
+    DeleteRecords(i64),
+    Retention,
+    Compact,
+    /// Syncs the log.
+    Flush,
+    /// The periodic work: syncs finished segments, removes deleted files, writes the checkpoints.
+    Maintain,
+    /// Begins a move to the other log directory, or continues it.
+    Move,
+    /// Deletes the topic and creates it again.
+    Recreate,
+    /// Reads the log at both isolation levels.
+    Read,
+    Restart {
+        stop: Stop,
+        recreate: Option<Recreate>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    Clean,
+    Kill,
+    /// The seed selects the unsynced writes that survive.
+    PowerLoss(u64),
+    /// A kill, and a changed byte in this batch from the end, if it is beyond the recovery point.
+    Damage(usize),
+}
+
+/// The moment of a restart at which the topic is deleted and created again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recreate {
+    WhileDown,
+    DuringRecovery,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct NewBatch {
+    pub(super) kind: Kind,
+    /// The key of each record, and whether it is a tombstone.
+    pub(super) records: Vec<(u8, bool)>,
+    /// The timestamp is older than `retention.ms`.
+    pub(super) is_old: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Plain,
+    Idempotent(u8),
+    Transactional(u8),
+    Marker { producer: u8, commits: bool },
+}
+
+/// Calls are counted from 0, among those of the operation to which the disturbance can apply.
+#[derive(Debug, Clone)]
+pub(super) enum Disturbance {
+    /// One call fails.
+    Fail { call: u32, errno: Errno },
+    /// This call and the later ones of the operation fail.
+    FailFrom { call: u32, errno: Errno },
+    /// The process or the machine stops at this call.
+    Crash { call: u32, stop: Stop },
+    /// Another thread works before this call, or before the first later one at which it need not wait for a lock.
+    Concurrent { call: u32, operation: Box<Operation> },
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:?}", self.topic)?;
+        self.steps.iter().try_for_each(|step| writeln!(f, "  {:?} {:?}", step.operation, step.disturbance))
+    }
+}
+
+pub(super) fn case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Value = Case> {
+    let disturbance = proptest::option::weighted(0.25, disturbance());
+    let step = (operation(), disturbance).prop_map(move |(operation, disturbance)| Step {
+        operation,
+        disturbance: disturbance.filter(|_| is_disturbed),
+    });
+    (topic(), vec(step, length)).prop_map(|(topic, steps)| Case { topic, steps })
+}
+
+fn topic() -> impl Strategy<Value = Topic> {
+    let policy = prop_oneof![Just((false, true)), Just((true, false)), Just((true, true))];
+    let segment_bytes = prop_oneof![Just(250), Just(130), Just(700)];
+    (policy, segment_bytes, proptest::option::of(0..900_u64), any::<[bool; 3]>()).prop_map(
+        |((compact, delete), segment_bytes, retention_bytes, [by_time, drops, removes])| Topic {
+            compact,
+            delete,
+            segment_bytes,
+            retention_bytes,
+            has_retention_ms: by_time,
+            drops_tombstones: drops,
+            removes_files_at_once: removes,
+        },
+    )
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    let recreate = prop_oneof![Just(Recreate::WhileDown), Just(Recreate::DuringRecovery)];
+    let stop = prop_oneof![2 => Just(Stop::Clean), 4 => crash(), 1 => (0..4_usize).prop_map(Stop::Damage)];
+    let restart = (stop, proptest::option::weighted(0.05, recreate));
+    let gap = prop_oneof![4 => Just(0), 1 => 1..3_i64];
+    prop_oneof![
+        2 => Just(Operation::Read),
+        16 => vec(batch(), 1..6).prop_map(Operation::Produce),
+        6 => (vec(batch(), 1..6), 0..4_usize, gap)
+            .prop_map(|(batches, lag, gap)| Operation::Fetch { batches, lag, gap }),
+        2 => (0..PRODUCERS).prop_map(Operation::Retry),
+        3 => (1..6_usize).prop_map(Operation::Truncate),
+        18 => background(),
+        2 => Just(Operation::Flush),
+        1 => Just(Operation::Recreate),
+        7 => restart.prop_map(|(stop, recreate)| Operation::Restart { stop, recreate }),
+    ]
+}
+
+fn background() -> impl Strategy<Value = Operation> {
+    prop_oneof![
+        3 => Just(Operation::Retention),
+        5 => Just(Operation::Compact),
+        3 => Just(Operation::Maintain),
+        4 => Just(Operation::Move),
+        2 => (0..12_i64).prop_map(Operation::DeleteRecords),
+    ]
+}
+
+fn crash() -> impl Strategy<Value = Stop> {
+    prop_oneof![Just(Stop::Kill), (0..1_000_u64).prop_map(Stop::PowerLoss)]
+}
+
+fn batch() -> impl Strategy<Value = NewBatch> {
+    let kind = prop_oneof![
+        2 => Just(Kind::Plain),
+        2 => (0..PRODUCERS).prop_map(Kind::Idempotent),
+        4 => (0..PRODUCERS).prop_map(Kind::Transactional),
+        4 => (0..PRODUCERS, any::<bool>()).prop_map(|(producer, commits)| Kind::Marker { producer, commits }),
+    ];
+    let records = vec((0..KEYS, proptest::bool::weighted(0.15)), 1..4);
+    (kind, records, any::<bool>()).prop_map(|(kind, records, is_old)| NewBatch { kind, records, is_old })
+}
+
+fn disturbance() -> impl Strategy<Value = Disturbance> {
+    let call = || prop_oneof![0..6_u32, 0..20_u32, 0..80_u32];
+    let errno = || prop_oneof![2 => Just(Errno::NOSPC), 2 => Just(Errno::MFILE), 1 => Just(Errno::IO)];
+    let concurrent = prop_oneof![
+        2 => Just(Operation::Read),
+        2 => vec(batch(), 1..3).prop_map(Operation::Produce),
+        1 => background(),
+    ];
+    prop_oneof![
+        3 => (call(), errno()).prop_map(|(call, errno)| Disturbance::Fail { call, errno }),
+        1 => (call(), errno()).prop_map(|(call, errno)| Disturbance::FailFrom { call, errno }),
+        2 => (call(), crash()).prop_map(|(call, stop)| Disturbance::Crash { call, stop }),
+        4 => (call(), concurrent)
+            .prop_map(|(call, operation)| Disturbance::Concurrent { call, operation: Box::new(operation) }),
+    ]
+}
