@@ -1,5 +1,4 @@
-//! Aborted transactions of a segment: `<base offset>.txnindex` (KIP-98), which tells `read_committed` readers what to
-//! leave out. A segment in which no transaction was aborted has no such file.
+//! The aborted index of a segment: `<base offset>.txnindex` (KIP-98), which tells `read_committed` readers what to skip.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -9,148 +8,185 @@
 //! | 18 | 8 | offset of its abort marker |
 //! | 26 | 8 | last stable offset when it was aborted |
 //!
-//! Entries stand in the segment of their marker, in the order of the markers. After a crash those beyond the recovery point are
-//! removed, and the owner of the log feeds the markers that it replays again; what is there already is not written twice.
+//! An entry is in the segment of its marker, in the order of the markers. The file is created with the first entry. The
+//! index keeps a handle to the file and the number of entries, so a missing or damaged entry is an error and never means
+//! that nothing was aborted.
 
 use std::io;
-use std::path::Path;
-use std::sync::PoisonError;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use milena_protocol::{Offset, ProducerId};
 
-use crate::disk::{Disk, Open};
+use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
-use crate::log::Log;
-use crate::segment::{offset_of_name, segment_path};
 
 pub(crate) const EXTENSION: &str = "txnindex";
+pub(crate) const ENTRY_BYTES: u64 = 34;
 const VERSION: i16 = 0;
-const ENTRY_BYTES: usize = 34;
+/// Entries that are read at once.
+const BLOCK_ENTRIES: u64 = 120;
 
 /// A transaction that was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AbortedTransaction {
-    /// Of the transaction's first record.
+    /// The offset of its first record.
     pub first_offset: Offset,
-    /// Whose it was.
+    /// Its producer.
     pub producer_id: ProducerId,
-    /// Of its abort marker.
+    /// The offset of its abort marker.
     pub last_offset: Offset,
     /// No transaction that began below was open when this one was aborted.
     pub last_stable_offset: Offset,
 }
 
-impl Log {
-    /// Notes a transaction whose abort marker is in the log.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn append_aborted(&self, aborted: &AbortedTransaction) -> Result<(), StorageError> {
-        let Some(base_offset) = self.segment_base_of(aborted.last_offset) else { return Ok(()) };
-        let path = segment_path(self.folder(), base_offset, EXTENSION);
-        let known = read(self.disk(), &path)?;
-        if known.last().is_some_and(|last| last.last_offset >= aborted.last_offset) {
-            return Ok(());
-        }
-        *self.has_aborted.lock().unwrap_or_else(PoisonError::into_inner) = Some(true);
-        let position = known.len() * ENTRY_BYTES;
-        let file = self.disk().open(&path, Open::Create).context("open", &path)?;
-        file.write_all_at(&[&encode(aborted)], position as u64).context("append to", &path)
+/// The index of one segment. One writer, any number of readers.
+#[derive(Debug)]
+pub(crate) struct AbortedIndex {
+    path: PathBuf,
+    file: OnceLock<Arc<dyn DiskFile>>,
+    /// The entries that readers see.
+    len: AtomicU64,
+}
+
+impl AbortedIndex {
+    /// An index without a file.
+    pub(crate) fn empty(path: PathBuf) -> Self {
+        Self { path, file: OnceLock::new(), len: AtomicU64::new(0) }
     }
 
-    /// Whether a transaction may have been aborted in any segment. Looks into the folder once.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn has_aborted_transactions(&self) -> Result<bool, StorageError> {
-        let mut has_aborted = self.has_aborted.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = *has_aborted {
-            return Ok(known);
-        }
-        let entries = self.disk().list(self.folder()).context("list", self.folder())?;
-        let found = entries.iter().any(|entry| offset_of_name(&entry.name, EXTENSION).is_some());
-        *has_aborted = Some(found);
-        Ok(found)
+    /// An index whose file has `size` bytes. A partial entry at the end is ignored.
+    pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
+        let file = disk.open(&path, Open::Listed).context("open", &path)?;
+        Ok(Self { path, file: file.into(), len: AtomicU64::new(size / ENTRY_BYTES) })
     }
 
-    /// The aborted transactions with records in `from..to`, as a Fetch answers them.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn aborted_transactions(
+    pub(crate) fn len(&self) -> u64 {
+        self.len.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_path(&mut self, path: PathBuf) {
+        self.path = path;
+    }
+
+    pub(crate) fn has_file(&self) -> bool {
+        self.file.get().is_some()
+    }
+
+    /// Creates the file unless the index has one.
+    pub(crate) fn create(&self, disk: &dyn Disk) -> Result<&Arc<dyn DiskFile>, StorageError> {
+        if let Some(file) = self.file.get() {
+            return Ok(file);
+        }
+        let file = disk.open(&self.path, Open::Create).context("create", &self.path)?;
+        Ok(self.file.get_or_init(|| file))
+    }
+
+    /// Writes entries after the last one. Readers do not see them before [`AbortedIndex::publish`].
+    pub(crate) fn write(&self, disk: &dyn Disk, entries: &[AbortedTransaction]) -> Result<(), StorageError> {
+        let bytes: Vec<u8> = entries.iter().flat_map(encode).collect();
+        self.create(disk)?.write_all_at(&[&bytes], self.len() * ENTRY_BYTES).context("append to", &self.path)
+    }
+
+    pub(crate) fn publish(&self, written: usize) {
+        self.len.fetch_add(written as u64, Ordering::AcqRel);
+    }
+
+    /// Writes and publishes one entry.
+    pub(crate) fn append(&self, disk: &dyn Disk, entry: AbortedTransaction) -> Result<(), StorageError> {
+        self.write(disk, &[entry]).map(|()| self.publish(1))
+    }
+
+    /// Keeps `len` entries, and removes any bytes after them.
+    pub(crate) fn truncate(&self, len: u64) -> Result<(), StorageError> {
+        self.len.store(len, Ordering::Release);
+        let Some(file) = self.file.get() else { return Ok(()) };
+        file.set_len(len * ENTRY_BYTES).context("truncate", &self.path)
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        self.file.get().map_or(Ok(()), |file| file.sync().context("sync", &self.path))
+    }
+
+    /// The number of entries whose marker is below `offset`.
+    pub(crate) fn count_below(&self, offset: Offset) -> Result<u64, StorageError> {
+        let (mut low, mut high) = (0, self.len());
+        // Most readers are near the end.
+        let mut probe = high.saturating_sub(BLOCK_ENTRIES);
+        while low < high {
+            let block = self.read_valid(probe, high)?;
+            let below = block.partition_point(|entry| entry.last_offset < offset) as u64;
+            if below > 0 {
+                low = probe + below;
+            }
+            if below < block.len() as u64 {
+                high = probe + below;
+            }
+            probe = low + (high - low).saturating_sub(BLOCK_ENTRIES) / 2;
+        }
+        Ok(low)
+    }
+
+    /// Adds the transactions with records in `from..to` to `found`. Returns false if no later segment can have any.
+    pub(crate) fn collect(
         &self,
         from: Offset,
         to: Offset,
-    ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let mut found = Vec::new();
-        for base_offset in self.segment_bases_from(from) {
-            let aborted = read(self.disk(), &segment_path(self.folder(), base_offset, EXTENSION))?;
-            let overlaps =
-                |aborted: &&AbortedTransaction| aborted.last_offset >= from && aborted.first_offset < to;
-            found.extend(aborted.iter().filter(overlaps));
-            // Whatever was aborted later began later.
-            if aborted.iter().any(|aborted| aborted.last_stable_offset >= to) {
-                break;
+        found: &mut Vec<AbortedTransaction>,
+    ) -> Result<bool, StorageError> {
+        let len = self.len();
+        for first in (self.count_below(from)?..len).step_by(BLOCK_ENTRIES as usize) {
+            for entry in self.read_valid(first, len)? {
+                found.extend((entry.first_offset < to).then_some(entry));
+                if entry.last_stable_offset >= to {
+                    return Ok(false);
+                }
             }
         }
-        Ok(found)
+        Ok(true)
     }
 
-    /// Keeps the entries of markers below `end` in the segment that begins at `base_offset`.
-    pub(crate) fn truncate_aborted(&self, base_offset: Offset, end: Offset) -> Result<(), StorageError> {
-        let path = segment_path(self.folder(), base_offset, EXTENSION);
-        let Some(size) = size(self.disk(), &path)? else { return Ok(()) };
-        let known = read(self.disk(), &path)?;
-        let kept = known.partition_point(|aborted| aborted.last_offset < end) * ENTRY_BYTES;
-        if kept as u64 == size {
-            return Ok(());
+    /// [`AbortedIndex::count_below`] for a file whose later entries may be damaged by a crash.
+    pub(crate) fn count_below_after_crash(&self, offset: Offset) -> Result<u64, StorageError> {
+        let (len, mut count, mut last) = (self.len(), 0, Offset::NONE);
+        for first in (0..len).step_by(BLOCK_ENTRIES as usize) {
+            for (index, entry) in (first..).zip(self.read(first, len)?) {
+                if let Some(entry) =
+                    entry.filter(|entry| last < entry.last_offset && entry.last_offset < offset)
+                {
+                    (count, last) = (index + 1, entry.last_offset);
+                }
+            }
         }
-        let file = self.disk().open(&path, Open::Existing).context("open", &path)?;
-        file.set_len(kept as u64).context("cut", &path)
+        Ok(count)
     }
 
-    /// Drops what was noted of markers from `marker` on, which a crash may have damaged, and the producer snapshots behind it,
-    /// so that the owner replays them.
-    pub(crate) fn forget_markers(&self, marker: Offset) -> Result<(), StorageError> {
-        self.remove_producer_snapshots(|at| at > marker)?;
-        self.take_listed_snapshots();
-        let mut bases = self.segment_bases_from(marker).into_iter();
-        bases.try_for_each(|base_offset| self.truncate_aborted(base_offset, marker))
+    /// Whether the entry at `index` is `entry`.
+    pub(crate) fn has_at(&self, index: u64, entry: AbortedTransaction) -> Result<bool, StorageError> {
+        Ok(index < self.len() && self.read(index, index + 1)? == [Some(entry)])
     }
-}
 
-fn size(disk: &dyn Disk, path: &Path) -> Result<Option<u64>, StorageError> {
-    match disk.open(path, Open::Existing) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        file => file.and_then(|file| file.len()).map(Some).context("look at", path),
+    fn read_valid(&self, first: u64, end: u64) -> Result<Vec<AbortedTransaction>, StorageError> {
+        let damaged = |index: u64| StorageError::corrupt(&self.path, index * ENTRY_BYTES, "invalid entry");
+        (first..)
+            .zip(self.read(first, end)?)
+            .map(|(index, entry)| entry.ok_or_else(|| damaged(index)))
+            .collect()
     }
-}
 
-/// Makes the index of a finished segment durable, if it has one.
-pub(crate) fn sync(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    match disk.open(path, Open::Existing) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        file => file.and_then(|file| file.sync()).context("sync", path),
-    }
-}
-
-/// The entries; one that is cut, unknown or out of order ends them.
-pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<AbortedTransaction>, StorageError> {
-    match disk.read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        contents => {
-            let contents = contents.context("read", path)?;
-            let mut last = Offset::NONE;
-            let follows = |aborted: &AbortedTransaction| {
-                let before = std::mem::replace(&mut last, aborted.last_offset);
-                aborted.first_offset < aborted.last_offset && before < aborted.last_offset
-            };
-            Ok(contents.chunks_exact(ENTRY_BYTES).map_while(decode).take_while(follows).collect())
+    /// One block of entries from `first` on, and none from `end` on. An invalid entry is `None`.
+    fn read(&self, first: u64, end: u64) -> Result<Vec<Option<AbortedTransaction>>, StorageError> {
+        let mut bytes = vec![0; ((end - first).min(BLOCK_ENTRIES) * ENTRY_BYTES) as usize];
+        let read = self.file.get().map_or(Ok(0), |file| file.read_at(&mut bytes, first * ENTRY_BYTES));
+        if read.context("read", &self.path)? < bytes.len() {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).context("read", &self.path);
         }
+        Ok(bytes.chunks_exact(ENTRY_BYTES as usize).map(decode).collect())
     }
 }
 
-pub(crate) fn encode(aborted: &AbortedTransaction) -> Vec<u8> {
+fn encode(aborted: &AbortedTransaction) -> Vec<u8> {
     let mut entry = VERSION.to_be_bytes().to_vec();
     entry.extend_from_slice(&aborted.producer_id.0.to_be_bytes());
     for offset in [aborted.first_offset, aborted.last_offset, aborted.last_stable_offset] {
@@ -166,10 +202,11 @@ fn decode(entry: &[u8]) -> Option<AbortedTransaction> {
     let (last_offset, rest) = rest.split_first_chunk()?;
     let (last_stable_offset, _) = rest.split_first_chunk()?;
     let offset = |bytes: &[u8; 8]| Offset(i64::from_be_bytes(*bytes));
-    (i16::from_be_bytes(*version) == VERSION).then(|| AbortedTransaction {
+    let aborted = AbortedTransaction {
         producer_id: ProducerId(i64::from_be_bytes(*producer_id)),
         first_offset: offset(first_offset),
         last_offset: offset(last_offset),
         last_stable_offset: offset(last_stable_offset),
-    })
+    };
+    (i16::from_be_bytes(*version) == VERSION && aborted.first_offset < aborted.last_offset).then_some(aborted)
 }

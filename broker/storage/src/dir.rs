@@ -8,12 +8,14 @@
 //! | `replication-offset-checkpoint` | per partition, the high watermark |
 //! | `cleaner-offset-checkpoint` | per compacted partition, up to which offset it is clean |
 //! | `log-start-offset-checkpoint` | per partition, below which offset records were deleted, where that is inside a segment |
-//! | `.kafka_cleanshutdown` | there after a stop in order (KIP-966: with the broker's epoch) |
+//! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) and the logs that need recovery nevertheless |
+//! | `.milena_log_sizes` | per partition, the bytes of the log at the last clean shutdown |
 //! | `.milena_run` | under which epoch the broker is registered, or about to be: see [`Run`](crate::Run) |
+//! | `.milena_power_loss` | exists from the first start after a power loss until every log is recovered |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log on its way out |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -34,6 +36,9 @@ const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const START_OFFSETS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
+const LOG_SIZES: &str = ".milena_log_sizes";
+/// A field of [`CLEAN_SHUTDOWN`] that Apache Kafka ignores.
+const UNCLEAN_LOGS: &str = "\"uncleanLogs\":[";
 /// Ending of the folder of a log that is being deleted.
 pub const DELETED_SUFFIX: &str = "-delete";
 /// The longest name a folder may have, in bytes.
@@ -173,9 +178,35 @@ impl CleanShutdown {
     /// # Errors
     /// Of the disk.
     pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        let path = folder.join(CLEAN_SHUTDOWN);
-        let text = format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch);
-        disk.replace(&path, text.as_bytes(), true)
+        self.write_except(disk, folder, &BTreeSet::new())
+    }
+
+    /// [`CleanShutdown::write`] for a directory in which `unclean_logs` were not closed.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn write_except(
+        self,
+        disk: &dyn Disk,
+        folder: &Path,
+        unclean_logs: &BTreeSet<PartitionKey>,
+    ) -> Result<(), StorageError> {
+        let names: Vec<_> = unclean_logs.iter().map(|key| format!("\"{key}\"")).collect();
+        let logs =
+            if names.is_empty() { String::new() } else { format!("{UNCLEAN_LOGS}{}],", names.join(",")) };
+        let text = format!("{{\"version\":0,{logs}\"brokerEpoch\":{}}}", self.broker_epoch);
+        disk.replace(&folder.join(CLEAN_SHUTDOWN), text.as_bytes(), true)
+    }
+
+    /// The logs that the last clean shutdown did not close. Call this before [`CleanShutdown::take`].
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn unclean_logs(disk: &dyn Disk, folder: &Path) -> Result<BTreeSet<PartitionKey>, StorageError> {
+        let contents = read_optional(disk, &folder.join(CLEAN_SHUTDOWN))?.unwrap_or_default();
+        let text = String::from_utf8_lossy(&contents);
+        let names = text.split_once(UNCLEAN_LOGS).and_then(|(_, rest)| rest.split(']').next()).unwrap_or("");
+        Ok(names.split(',').filter_map(|name| PartitionKey::of_folder(name.trim_matches('"'))).collect())
     }
 }
 
@@ -246,6 +277,28 @@ pub fn write_cleaner_offsets(disk: &dyn Disk, folder: &Path, offsets: &Offsets) 
     write_offsets(disk, &folder.join(CLEANER_OFFSETS), offsets)
 }
 
+/// Reads `.milena_log_sizes`. An absent or damaged one is empty.
+///
+/// # Errors
+/// Disk errors.
+pub fn read_log_sizes(disk: &dyn Disk, folder: &Path) -> Result<BTreeMap<PartitionKey, u64>, StorageError> {
+    let lines = read_offsets(disk, &folder.join(LOG_SIZES))?;
+    Ok(lines.into_iter().map(|(key, bytes)| (key, bytes.0.cast_unsigned())).collect())
+}
+
+/// Writes `.milena_log_sizes` durably.
+///
+/// # Errors
+/// Disk errors.
+pub fn write_log_sizes(
+    disk: &dyn Disk,
+    folder: &Path,
+    sizes: impl Iterator<Item = (PartitionKey, u64)>,
+) -> Result<(), StorageError> {
+    let lines = sizes.map(|(key, bytes)| (key, Offset(bytes.cast_signed()))).collect();
+    write_offsets(disk, &folder.join(LOG_SIZES), &lines)
+}
+
 /// Reads `partition.metadata` of a log's folder; `None` where it is absent or damaged.
 ///
 /// # Errors
@@ -286,7 +339,7 @@ pub(crate) fn sync_topic_id(disk: &dyn Disk, log_folder: &Path) -> Result<(), St
     }
 }
 
-fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+pub(crate) fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match disk.read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         contents => contents.map(Some).context("read", path),
@@ -303,7 +356,7 @@ fn read_offsets_if_there(disk: &dyn Disk, path: &Path) -> Result<Option<Offsets>
         let mut words = line.split(' ');
         let (topic, index, offset) = (words.next()?, words.next()?, words.next()?);
         let key = PartitionKey { topic: topic.to_owned(), index: PartitionIndex(index.parse().ok()?) };
-        Some((key, Offset(offset.parse().ok()?)))
+        Some((key, Offset(offset.parse().ok().filter(|offset| *offset >= 0)?)))
     };
     Ok(Some(lines.into_iter().filter_map(parse).collect()))
 }

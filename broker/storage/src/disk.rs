@@ -103,6 +103,14 @@ pub trait Disk: Send + Sync + Debug {
     }
 }
 
+/// Removes a file unless it is gone already.
+pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
+    match disk.remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.context("remove", path),
+    }
+}
+
 /// An open file.
 pub trait DiskFile: Send + Sync + Debug {
     /// Size in bytes.

@@ -33,6 +33,12 @@ pub enum StorageError {
         /// What is wrong there.
         reason: String,
     },
+    /// The log is closed after an earlier failure. Recovery opens it again.
+    #[error("{} is closed after an earlier failure", path.display())]
+    Closed {
+        /// The directory of the log.
+        path: PathBuf,
+    },
     /// The owner stopped a cleaning.
     #[error("cleaning {} was stopped", path.display())]
     Interrupted {
@@ -74,6 +80,13 @@ impl StorageError {
     /// The process, or the system, could open no more files. It may later.
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, Self::Io { source, .. } if matches!(source.raw_os_error(), Some(EMFILE | ENFILE)))
+    }
+
+    /// Whether the cause can pass and leaves no doubt about the files. A change that fails this way can be undone.
+    pub fn is_transient(&self) -> bool {
+        self.is_full()
+            || self.is_out_of_files()
+            || matches!(self, Self::OutOfRange { .. } | Self::Interrupted { .. })
     }
 
     /// What was written before may be lost: the disk could not make it durable.

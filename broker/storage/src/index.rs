@@ -9,7 +9,7 @@
 //! of the segment makes them again. Lookups read the file by `pread`, so an idle index holds no memory. The lock inside
 //! guards that memory only and is never held during IO.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::disk::{Disk, DiskFile, Open};
@@ -104,17 +104,15 @@ struct Tail<E> {
 }
 
 impl<E: Entry> Index<E> {
-    /// Opens the index of the segment at `log_path`, or makes an empty one. A cut entry at the end is ignored.
-    pub(crate) fn open(disk: &dyn Disk, log_path: &Path) -> Result<Self, StorageError> {
-        let path = log_path.with_extension(E::EXTENSION);
+    /// Opens the index at `path`, or creates an empty one. A partial entry at the end is ignored.
+    pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Create).context("open index", &path)?;
         let size = file.len().context("measure index", &path)?;
         Self::new(path, file, size)
     }
 
     /// An index of `size` bytes that was seen in its folder. It is not touched before it is used.
-    pub(crate) fn listed(disk: &dyn Disk, log_path: &Path, size: u64) -> Result<Self, StorageError> {
-        let path = log_path.with_extension(E::EXTENSION);
+    pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Listed).context("open index", &path)?;
         Self::new(path, file, size)
     }
@@ -130,17 +128,15 @@ impl<E: Entry> Index<E> {
         tail.written as usize + tail.entries.len()
     }
 
-    /// Adds an entry, which must sort after the last. It waits in memory where the disk refuses it; [`Index::sync`]
-    /// reports that.
+    /// Adds an entry in memory. It must sort after the last one.
     pub(crate) fn push(&self, entry: E) {
-        let is_full = {
-            let mut tail = self.write_tail();
-            tail.entries.push(entry);
-            tail.entries.len() >= TAIL_ENTRIES_MAX
-        };
-        if is_full {
-            let _ = self.write();
-        }
+        self.write_tail().entries.push(entry);
+    }
+
+    /// Writes the waiting entries once there are [`TAIL_ENTRIES_MAX`].
+    pub(crate) fn write_if_full(&self) -> Result<(), StorageError> {
+        let is_full = self.read_tail().entries.len() >= TAIL_ENTRIES_MAX;
+        if is_full { self.write() } else { Ok(()) }
     }
 
     /// Writes the waiting entries to the file.
@@ -184,7 +180,7 @@ impl<E: Entry> Index<E> {
 
     /// Removes every entry from the first one that fails `keep`, which holds for a prefix of the entries.
     pub(crate) fn truncate(&self, keep: impl Fn(&E) -> bool) -> Result<(), StorageError> {
-        self.write()?;
+        self.write_tail().entries.retain(&keep);
         let kept = self.prefix_len(&keep)?;
         self.cut_to(kept)
     }
@@ -210,7 +206,7 @@ impl<E: Entry> Index<E> {
         Ok(last)
     }
 
-    /// Cuts the file to `kept` entries. Nothing waits in memory.
+    /// Truncates the file to `kept` entries.
     fn cut_to(&self, kept: u32) -> Result<(), StorageError> {
         if self.read_tail().written > kept {
             self.file.set_len(u64::from(kept) * E::SIZE as u64).context("cut index", &self.path)?;
@@ -279,14 +275,17 @@ impl<E: Entry> Index<E> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
     use crate::disk::MemDisk;
 
     fn mk_index(disk: &MemDisk, entries: u32) -> Index<OffsetEntry> {
         disk.create_dir_all(Path::new("/log")).unwrap();
-        let index = Index::open(disk, Path::new("/log/0.log")).unwrap();
+        let index = Index::open(disk, "/log/0.index".into()).unwrap();
         for entry in 0..entries {
             index.push(OffsetEntry { relative_offset: entry * 10, position: entry * 100 });
+            index.write_if_full().unwrap();
         }
         index
     }
@@ -307,7 +306,7 @@ mod tests {
     fn written_entries_are_there_when_opened_again() {
         let disk = MemDisk::new();
         mk_index(&disk, 300).sync().unwrap();
-        let index = Index::<OffsetEntry>::open(&disk, Path::new("/log/0.log")).unwrap();
+        let index = Index::<OffsetEntry>::open(&disk, "/log/0.index".into()).unwrap();
         assert_eq!(index.len(), 300);
         assert_eq!(index.last().unwrap(), Some(OffsetEntry { relative_offset: 2_990, position: 29_900 }));
         index.truncate(|entry| entry.position < 1_000).unwrap();

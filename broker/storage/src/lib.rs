@@ -4,9 +4,9 @@
 //! writes what a log directory holds beside logs. Everything is synchronous and goes through a [`Disk`]: [`FsDisk`] for
 //! a broker, [`MemDisk`] for tests and the simulation, which can lose unsynced writes.
 //!
-//! Invariants: a reader never waits for an append, it sees an immutable list of segments and atomic ends; an append that fails leaves
-//! the log as it was; what `flush` returned for survives a crash of the machine, everything else that was appended
-//! survives a crash of the process; bytes of the disk never panic.
+//! Invariants: a reader never waits for an append; it sees an immutable list of segments and atomic ends. A change that fails is
+//! undone or closes the log. Flushed records survive a crash of the machine, and all appended records survive a crash of the
+//! process. Bytes from the disk never cause a panic.
 
 pub mod dir;
 pub mod disk;
@@ -19,6 +19,7 @@ mod index;
 mod producers;
 mod run;
 mod segment;
+mod transactions;
 
 pub use aborted::AbortedTransaction;
 pub use dir::{CleanShutdown, LogDirLock, MetaProperties, PartitionKey};
@@ -28,5 +29,6 @@ pub use log::{
     Appended, CleanRules, Cleaned, Cleaning, EpochStart, Group, LastBatch, Log, LogConfig, Opening, Pace,
     Placed, ReadLimits, Retention, SegmentSummary, SegmentTimes, TimestampedOffset,
 };
-pub use producers::ProducerEntry;
-pub use run::{Run, machine_has_ended, may_be_snapshot};
+pub use producers::{ProducerEntry, ProducerState};
+pub use run::{Run, forget_power_loss, machine_has_ended, may_be_snapshot, remember_power_loss};
+pub use transactions::Marker;

@@ -6,23 +6,33 @@
 //! | [`Log::read`], [`Log::offset_for_timestamp`], offsets, epochs | anyone | nothing but the disk |
 //! | [`Log::flush`], [`Log::checkpoint`] | anyone; the metadata log before every acknowledgement | the disk |
 //!
-//! Offsets are assigned by the caller: a batch is handed over together with the base offset and the leader epoch it is
-//! stamped with ([`Placed`]). The log checks order and nothing else; what is inside the batches is the caller's
-//! business, so that a data partition and the metadata log are the same thing here.
+//! The caller assigns offsets: it passes each batch with its base offset and leader epoch ([`Placed`]). The log derives
+//! everything else from the batches: the sparse indexes, the aborted index, the leader epochs and the producer state.
+//!
+//! A change that fails has one of two results:
+//!
+//! | result | when | afterwards |
+//! |---|---|---|
+//! | undone | the error is transient, and the log could restore its state | the log is as before the call |
+//! | closed | any other error | every read and change fails with `Closed`; the owner opens the log again |
+//!
+//! The log closes itself, so a caller that ignores an error cannot continue with a half-changed log.
 //!
 //! Source: `UnifiedLog`, `LogSegment` and `LogLoader` of Apache Kafka, for the files and when they change.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
-use milena_protocol::records::{BatchHeader, RecordBatch};
+use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::segment::Segment;
+use crate::segment::{Indexer, Segment};
+use crate::transactions::OpenTransactions;
 use condemned::Condemned;
 
 mod append;
@@ -31,10 +41,16 @@ mod condemned;
 mod epochs;
 mod flush;
 mod listing;
+mod open;
 mod read;
 mod recover;
+mod replay;
 mod retain;
+mod roll;
+mod side_files;
+mod snapshots;
 mod summary;
+mod truncate;
 
 pub use clean::{CleanRules, Cleaned, Cleaning, Group, LastBatch, Pace};
 pub use epochs::EpochStart;
@@ -91,9 +107,13 @@ pub struct Opening {
     pub one_unsynced_batch: bool,
     /// From here on the owner left more unsynced all the same, in one segment.
     pub unsynced_from: Option<Offset>,
-    /// Segments need not follow each other: the log was compacted, or copied from one that was. Without this, a gap after
-    /// a segment that may have held unsynced bytes is taken for a loss, and what follows it is removed.
+    /// A gap between two segments beyond the recovery point is no sign of a loss: the log was compacted, or Apache Kafka
+    /// copied it from a compacted one. Without this, recovery truncates the log at such a gap.
     pub may_have_gaps: bool,
+    /// [`Log::size_bytes`] at the clean shutdown. Without it, or with another size, the end of the log is looked up.
+    pub size_bytes: Option<u64>,
+    /// Derives the whole aborted index from the transaction markers again.
+    pub rebuilds_aborted_index: bool,
 }
 
 /// A batch and where it goes. The stamp is written in place of the batch's own first 16 bytes.
@@ -107,26 +127,26 @@ pub struct Placed<'a> {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// What an append did.
+/// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
     /// The new log end offset.
     pub end_offset: Offset,
-    /// A new segment begins at this offset. The owner may write a producer snapshot for it and flush what lies before.
-    pub rolled_at: Option<Offset>,
 }
 
-/// What opening a log had to cut off after a crash.
+/// A truncation by recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
-    /// The segment that was cut; later segments are removed.
+    /// The last segment that remains.
     pub path: PathBuf,
-    /// Bytes that were kept.
+    /// Its remaining bytes.
     pub position: u64,
-    /// Bytes that were cut off this segment.
+    /// The bytes that were removed from this segment and the later ones.
     pub bytes: u64,
-    /// What was wrong with them.
+    /// The damage.
     pub reason: String,
+    /// The files that hold the removed bytes.
+    pub side_files: Vec<PathBuf>,
 }
 
 /// A log on disk.
@@ -150,15 +170,16 @@ pub struct Log {
     names_synced: AtomicU64,
     epochs_changed: AtomicU64,
     epochs_synced: AtomicU64,
-    /// The producer snapshots that were there when the log was opened.
-    snapshots: Mutex<Option<Vec<Offset>>>,
-    /// Whether there is an index of aborted transactions, once somebody asked.
-    pub(crate) has_aborted: Mutex<Option<bool>>,
+    /// The offsets of the producer snapshots.
+    snapshots: Mutex<BTreeSet<Offset>>,
+    /// False if no segment has an entry in its aborted index.
+    has_aborted: AtomicBool,
     scanned_bytes: u64,
     repair: Option<Repair>,
     condemned: Mutex<Condemned>,
-    /// A sync failed, and none succeeds any more. Held while syncing; taken before `writer`.
-    has_failed: Mutex<bool>,
+    /// Held during a sync or a truncation. It is taken before `writer`.
+    syncs: Mutex<()>,
+    is_closed: AtomicBool,
     /// The folder's name may belong to another log by now. Set under the lock of `writer`.
     is_retired: AtomicBool,
     writer: Mutex<Writer>,
@@ -170,25 +191,19 @@ struct Writer {
     config: LogConfig,
     /// Nothing was appended yet: whose log it is becomes durable before.
     is_unused: bool,
-    /// The rest is that of the active segment; after a stop in order it is looked up before the first append.
-    is_resumed: bool,
-    /// Bytes since the last entry of the offset index.
-    unindexed_bytes: u32,
-    /// The largest timestamp of the active segment and the last offset of its batch.
-    max_timestamp: (Timestamp, Offset),
-    /// Largest timestamp of the first batch of the active segment.
-    first_timestamp: Option<Timestamp>,
-    /// When the active segment was made or opened.
+    /// The state of the active segment. After a clean shutdown it is looked up before the first append.
+    indexer: Option<Indexer>,
+    /// `None` until the first replay.
+    transactions: Option<OpenTransactions>,
+    /// When the active segment was created or opened.
     opened: Timestamp,
-    /// The base of a segment whose roll has begun and not ended. Nothing is appended while its files are there.
-    half_made: Option<Offset>,
-    /// Where the log is to begin anew, from the removal of its files until there are others.
-    emptied: Option<Offset>,
+    /// The file of the leader epochs differs from memory, and must be written before the next append.
+    has_stale_epochs: bool,
 }
 
 impl Log {
     /// Opens the log in `folder`, makes it where there is none, and repairs it after a crash: segments that may hold
-    /// unsynced bytes are read, everything from the first damaged batch on is cut off, indexes are made again.
+    /// unsynced bytes are read, everything from the first damaged batch on moves to side files, and the indexes are rebuilt.
     ///
     /// # Errors
     /// Of the disk. Damaged bytes are no error, but for `Corrupt` with [`Opening::one_unsynced_batch`].
@@ -198,7 +213,7 @@ impl Log {
         config: LogConfig,
         opening: Opening,
     ) -> Result<Self, StorageError> {
-        recover::open(disk, folder, config, opening)
+        open::open(disk, folder, config, opening)
     }
 
     /// The folder the log was opened in.
@@ -226,8 +241,12 @@ impl Log {
         self.segments.load().last().map_or(Offset(0), |segment| segment.base_offset)
     }
 
-    pub(crate) fn is_segment_base(&self, offset: Offset) -> bool {
-        self.segments.load().binary_search_by_key(&offset, |segment| segment.base_offset).is_ok()
+    fn first_base_offset(&self) -> Offset {
+        self.segments.load().first().map_or(Offset(0), |segment| segment.base_offset)
+    }
+
+    fn active(&self) -> Arc<Segment> {
+        self.segments.load().last().cloned().expect("a log always has a segment")
     }
 
     /// Bytes that were read and checked when the log was opened.
@@ -255,29 +274,43 @@ impl Log {
         self.lock().config = config;
     }
 
-    /// Calls `see` with the header of each batch that ends after `from`, in order.
-    ///
-    /// # Errors
-    /// Of the disk; `Corrupt`.
-    pub fn headers_from(&self, from: Offset, mut see: impl FnMut(&BatchHeader)) -> Result<(), StorageError> {
-        for segment in self.segments.load_full().iter() {
-            let end = segment.end();
-            let Some((position, _)) = segment.find(from.max(segment.base_offset), end)? else { continue };
-            for found in segment.walk(position, end.position) {
-                let (_, header) = found?;
-                see(&header);
-            }
-        }
-        Ok(())
+    /// Whether the log is closed after a failure.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 
-    /// The producer snapshots that were there when the log was opened; later calls yield nothing.
-    pub(crate) fn take_listed_snapshots(&self) -> Option<Vec<Offset>> {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner).take()
+    /// Closes the log without writing anything, and waits for running syncs and appends. The directory may then be opened
+    /// again.
+    pub fn abandon(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        let _syncs = self.lock_syncs();
+        let _writer = self.lock();
     }
 
-    pub(crate) fn disk(&self) -> &dyn Disk {
-        &*self.disk
+    fn check_open(&self) -> Result<(), StorageError> {
+        if self.is_closed() { Err(StorageError::Closed { path: self.folder.clone() }) } else { Ok(()) }
+    }
+
+    /// Runs a change that leaves the log as it was after a transient error. Any other error closes the log.
+    fn undoable<T>(&self, change: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
+        change().inspect_err(|error| {
+            self.is_closed.fetch_or(!error.is_transient(), Ordering::AcqRel);
+        })
+    }
+
+    /// Runs a change that cannot be undone. Any error closes the log.
+    fn or_close<T>(&self, change: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
+        change().inspect_err(|_| self.is_closed.store(true, Ordering::Release))
+    }
+
+    /// Every change begins here.
+    fn lock_to_change(&self) -> Result<MutexGuard<'_, Writer>, StorageError> {
+        let writer = self.lock();
+        self.check_open().map(|()| writer)
+    }
+
+    fn lock_syncs(&self) -> MutexGuard<'_, ()> {
+        self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {

@@ -7,18 +7,15 @@
 //! | 6 | 4 | number of entries |
 //! | 10 | 46 each | producer id 8, epoch 2, last sequence 4, last offset 8, offset delta 4, timestamp 8, coordinator epoch 4, first offset of the open transaction 8 |
 //!
-//! Restoring a log's producers takes the newest snapshot and the batch headers after it; a damaged snapshot is skipped.
-
-use std::path::Path;
+//! A log restores its producers from the newest valid snapshot and the batch headers after it.
 
 use crc_fast::{CrcAlgorithm, checksum};
+use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-use crate::error::{Context, StorageError};
-use crate::log::Log;
-use crate::segment::{offset_of_name, segment_path};
+use crate::transactions::Marker;
 
-const EXTENSION: &str = "snapshot";
+pub(crate) const EXTENSION: &str = "snapshot";
 const VERSION: i16 = 1;
 const ENTRY_BYTES: usize = 46;
 
@@ -43,83 +40,44 @@ pub struct ProducerEntry {
     pub transaction_start: Offset,
 }
 
-impl Log {
-    /// Writes the producers as they are before the record at `offset`.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn write_producer_snapshot(
-        &self,
-        offset: Offset,
-        entries: &[ProducerEntry],
-    ) -> Result<(), StorageError> {
-        self.take_listed_snapshots();
-        let path = segment_path(self.folder(), offset, EXTENSION);
-        self.disk().replace(&path, &encode(entries), false)
+/// The producer state of a log. The owner of the log implements it, and only the log updates it. `()` keeps no state.
+pub trait ProducerState {
+    /// The entries of a snapshot. `None` if the owner wants no snapshots.
+    fn snapshot(&self) -> Option<Vec<ProducerEntry>>;
+    /// Begins a replay with a snapshot.
+    fn restore(&mut self, entries: Vec<ProducerEntry>);
+    /// Applies the next batch. The header has the offsets of the log.
+    fn apply(&mut self, header: &BatchHeader, marker: Option<Marker>);
+}
+
+impl ProducerState for () {
+    fn snapshot(&self) -> Option<Vec<ProducerEntry>> {
+        None
     }
 
-    /// The newest whole snapshot at or below the end of the log, and its offset. Others beyond the end are removed.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn producer_snapshot(&self) -> Result<Option<(Offset, Vec<ProducerEntry>)>, StorageError> {
-        let end = self.end_offset();
-        let mut offsets = match self.take_listed_snapshots() {
-            Some(listed) => listed,
-            None => self.snapshot_offsets()?,
-        };
-        offsets.sort_unstable();
-        if offsets.last().is_some_and(|last| *last > end) {
-            self.remove_producer_snapshots(|offset| offset > end)?;
-            offsets.retain(|offset| *offset <= end);
-        }
-        for offset in offsets.iter().rev().copied() {
-            let path = segment_path(self.folder(), offset, EXTENSION);
-            let contents = self.disk().read(&path).context("read", &path)?;
-            if let Some(entries) = decode(&contents) {
-                // Those of earlier stops are of no use any more; a segment's own is, for a truncation.
-                if offsets.iter().any(|at| *at < offset && !self.is_segment_base(*at)) {
-                    self.remove_other_snapshots(offset)?;
-                }
-                return Ok(Some((offset, entries)));
-            }
-            self.disk().remove_file(&path).context("remove", &path)?;
-        }
-        Ok(None)
+    fn restore(&mut self, _: Vec<ProducerEntry>) {}
+
+    fn apply(&mut self, _: &BatchHeader, _: Option<Marker>) {}
+}
+
+/// The entries of the last snapshot, which batches do not change.
+impl ProducerState for Vec<ProducerEntry> {
+    fn snapshot(&self) -> Option<Self> {
+        Some(self.clone())
     }
 
-    /// Removes the snapshots before `offset` but for those at the beginning of a segment.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn remove_other_snapshots(&self, offset: Offset) -> Result<(), StorageError> {
-        self.remove_producer_snapshots(|at| at < offset && !self.is_segment_base(at))
+    fn restore(&mut self, entries: Self) {
+        *self = entries;
     }
 
-    /// Removes the snapshots whose offset `is_stale`.
-    pub(crate) fn remove_producer_snapshots(
-        &self,
-        is_stale: impl Fn(Offset) -> bool,
-    ) -> Result<(), StorageError> {
-        for offset in self.snapshot_offsets()?.into_iter().filter(|offset| is_stale(*offset)) {
-            let path = segment_path(self.folder(), offset, EXTENSION);
-            self.disk().remove_file(&path).context("remove", &path)?;
-        }
-        Ok(())
-    }
-
-    fn snapshot_offsets(&self) -> Result<Vec<Offset>, StorageError> {
-        let folder: &Path = self.folder();
-        let entries = self.disk().list(folder).context("list", folder)?;
-        Ok(entries.iter().filter_map(|entry| offset_of_name(&entry.name, EXTENSION)).collect())
-    }
+    fn apply(&mut self, _: &BatchHeader, _: Option<Marker>) {}
 }
 
 fn crc_of(bytes: &[u8]) -> u32 {
     (checksum(CrcAlgorithm::Crc32Iscsi, bytes) & u64::from(u32::MAX)) as u32
 }
 
-fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
+pub(crate) fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
     let mut body = Vec::with_capacity(4 + entries.len() * ENTRY_BYTES);
     body.extend_from_slice(&u32::try_from(entries.len()).unwrap_or(u32::MAX).to_be_bytes());
     for entry in entries {
@@ -135,7 +93,7 @@ fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
     [&VERSION.to_be_bytes()[..], &crc_of(&body).to_be_bytes(), &body].concat()
 }
 
-fn decode(contents: &[u8]) -> Option<Vec<ProducerEntry>> {
+pub(crate) fn decode(contents: &[u8]) -> Option<Vec<ProducerEntry>> {
     let (version, rest) = contents.split_first_chunk()?;
     let (crc, body) = rest.split_first_chunk()?;
     let (count, entries) = body.split_first_chunk()?;

@@ -16,16 +16,17 @@
 //! The first mark of a directory is durable, so that a later start can say that the machine has ended: a log that was made and
 //! never written to may then be missing ([`machine_has_ended`]).
 
-use std::io;
 use std::path::Path;
 
 use milena_protocol::Uuid;
 
-use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES};
-use crate::disk::Disk;
+use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, read_optional};
+use crate::disk::{Disk, Open, remove_if_there};
 use crate::error::{Context, StorageError};
 
 const RUN: &str = ".milena_run";
+/// An empty file.
+const POWER_LOSS: &str = ".milena_power_loss";
 /// A word that says nothing.
 const NOTHING: &str = "-";
 
@@ -99,22 +100,42 @@ impl Run {
     /// # Errors
     /// Of the disk.
     pub fn remove(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        let path = folder.join(RUN);
-        match disk.remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context("remove", &path),
-            _ => Ok(()),
-        }
+        remove_if_there(disk, &folder.join(RUN))
     }
 }
 
 /// Whether the machine has ended since the directory was marked.
-pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> bool {
-    let Ok(contents) = disk.read(&folder.join(RUN)) else { return false };
+///
+/// # Errors
+/// Disk errors.
+pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
+    let Some(contents) = read_optional(disk, &folder.join(RUN))? else { return Ok(false) };
     let has_ended = |mark: Mark<'_>| {
         !mark.is_in_copy(disk, folder) && disk.boot_id().is_some_and(|present| present != mark.boot_id)
     };
     // Only the end of the machine leaves a mark without its words.
-    Mark::parse(&contents).is_none_or(has_ended)
+    Ok(Mark::parse(&contents).is_none_or(has_ended))
+}
+
+/// Whether the logs of a directory may not be recovered yet from a power loss. `is_new` reports one, which is remembered until
+/// [`forget_power_loss`], because the process may be killed before it has recovered them.
+///
+/// # Errors
+/// Disk errors.
+pub fn remember_power_loss(disk: &dyn Disk, folder: &Path, is_new: bool) -> Result<bool, StorageError> {
+    let path = folder.join(POWER_LOSS);
+    if is_new {
+        disk.open(&path, Open::Create).context("create", &path)?;
+    }
+    Ok(read_optional(disk, &path)?.is_some())
+}
+
+/// Records that every log of the directory was recovered.
+///
+/// # Errors
+/// Disk errors.
+pub fn forget_power_loss(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
+    remove_if_there(disk, &folder.join(POWER_LOSS))
 }
 
 /// Whether the directory may be a snapshot of a running broker: its run has no orderly end, and its volume was mounted anew while
@@ -161,8 +182,8 @@ mod tests {
             assert_eq!(read(&disk.crash(Survival::All)), Some(run));
             let after = disk.crash(Survival::None);
             assert_eq!(read(&after), None);
-            assert!(machine_has_ended(&after, Path::new(FOLDER)));
-            assert!(!machine_has_ended(&disk, Path::new(FOLDER)));
+            assert!(machine_has_ended(&after, Path::new(FOLDER)).unwrap());
+            assert!(!machine_has_ended(&disk, Path::new(FOLDER)).unwrap());
         }
     }
 
@@ -181,7 +202,7 @@ mod tests {
         assert!(!may_be_snapshot(&disk, folder));
         disk.mount(folder, Some(&disk.volume(folder)));
         assert_eq!(read(&disk), None);
-        assert!(may_be_snapshot(&disk, folder) && !machine_has_ended(&disk, folder));
+        assert!(may_be_snapshot(&disk, folder) && !machine_has_ended(&disk, folder).unwrap());
         assert!(!may_be_snapshot(&disk.crash(Survival::None), folder), "every boot mounts anew");
         CleanShutdown { broker_epoch: 7 }.write(&disk, folder).unwrap();
         assert!(!may_be_snapshot(&disk, folder), "a pod that stops in order gets its volume mounted anew");

@@ -1,4 +1,4 @@
-//! One segment of a log: a file of batches and its two sparse indexes, named after the first offset.
+//! One segment of a log: a file of batches, its two sparse indexes and its aborted index, named after the base offset.
 //!
 //! The part that readers may see is one atomic: how many bytes, and which offset follows them. It moves after the
 //! bytes are written, so a reader needs no lock and a write that failed half way is never seen.
@@ -7,15 +7,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
-use milena_protocol::records::BatchHeader;
+use milena_protocol::records::{BatchHeader, RecordBatch};
 use milena_protocol::{Offset, Records, Timestamp};
 
-use crate::disk::{Disk, DiskFile, Open};
+use crate::aborted::{self, AbortedIndex};
+use crate::disk::{Disk, DiskFile, Open, remove_if_there};
 use crate::error::{Context, StorageError};
-use crate::index::{Index, OffsetEntry, TimeEntry};
+use crate::index::{Entry as _, Index, OffsetEntry, TimeEntry};
 
+mod indexer;
+mod legacy;
 pub(crate) mod scan;
 
+pub(crate) use indexer::Indexer;
 use scan::HeaderWalk;
 
 /// The largest timestamp was not looked up yet.
@@ -28,10 +32,12 @@ pub(crate) struct ListedSegment {
     pub(crate) log_bytes: u64,
     pub(crate) index_bytes: Option<u64>,
     pub(crate) time_index_bytes: Option<u64>,
+    pub(crate) aborted_index_bytes: Option<u64>,
 }
 
-/// Endings of a segment's files, the one that makes it a segment last.
-pub(crate) const EXTENSIONS: [&str; 4] = ["index", "timeindex", "txnindex", "log"];
+/// The extensions of a segment's files, in the order of their removal: a crash must not leave batches without their aborted
+/// index. Recovery removes indexes that have no batches.
+pub(crate) const EXTENSIONS: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
 
 /// What readers may see of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,51 +61,72 @@ pub(crate) struct Segment {
     checkpointed: AtomicU32,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
+    pub(crate) aborted: AbortedIndex,
 }
 
 impl Segment {
-    /// Opens or makes the files of the segment. The end is set by the caller, who knows or finds it.
-    pub(crate) fn open(disk: &dyn Disk, folder: &Path, base_offset: Offset) -> Result<Self, StorageError> {
-        let path = segment_path(folder, base_offset, "log");
-        let file = disk.open(&path, Open::Create).context("open segment", &path)?;
-        let indexes = (Index::open(disk, &path)?, Index::open(disk, &path)?);
-        Ok(Self::new(base_offset, path, file, indexes))
-    }
-
-    /// Makes the files of a new segment. What a crash or a failed roll left of another one of the name is cut off.
-    pub(crate) fn make(disk: &dyn Disk, folder: &Path, base_offset: Offset) -> Result<Self, StorageError> {
-        let segment = Self::open(disk, folder, base_offset)?;
-        segment.set_end(SegmentEnd { position: 0, offset: base_offset });
-        segment.cut_to_end()?;
-        segment.offsets.truncate(|_| false)?;
-        segment.times.truncate(|_| false)?;
+    /// Creates the files of an empty segment. With a `suffix` their names have it until the caller renames them.
+    pub(crate) fn create(
+        disk: &dyn Disk,
+        folder: &Path,
+        base_offset: Offset,
+        suffix: Option<&str>,
+    ) -> Result<Self, StorageError> {
+        let name = |extension| {
+            segment_path(folder, base_offset, extension).with_added_extension(suffix.unwrap_or(""))
+        };
+        let file = disk.open(&name("log"), Open::Create).context("create segment", &name("log"))?;
+        let offsets = Index::open(disk, name(OffsetEntry::EXTENSION))?;
+        let times = Index::open(disk, name(TimeEntry::EXTENSION))?;
+        let mut segment =
+            Self::new(base_offset, segment_path(folder, base_offset, "log"), file, offsets, times);
+        if suffix.is_some() {
+            segment.aborted = AbortedIndex::empty(name(aborted::EXTENSION));
+        }
         Ok(segment)
     }
 
-    /// A segment that was seen in its folder. Its files are not touched before they are used.
+    /// A segment that was seen in its directory. Its files are not touched before they are used. A missing sparse index is
+    /// created empty.
     pub(crate) fn listed(
         disk: &dyn Disk,
         folder: &Path,
         listed: &ListedSegment,
     ) -> Result<Self, StorageError> {
-        let (Some(index), Some(time_index)) = (listed.index_bytes, listed.time_index_bytes) else {
-            return Self::open(disk, folder, listed.base_offset);
+        let name = |extension| segment_path(folder, listed.base_offset, extension);
+        let file = disk.open(&name("log"), Open::Listed).context("open segment", &name("log"))?;
+        let offsets = match listed.index_bytes {
+            Some(size) => Index::listed(disk, name(OffsetEntry::EXTENSION), size)?,
+            None => Index::open(disk, name(OffsetEntry::EXTENSION))?,
         };
-        let path = segment_path(folder, listed.base_offset, "log");
-        let file = disk.open(&path, Open::Listed).context("open segment", &path)?;
-        let indexes = (Index::listed(disk, &path, index)?, Index::listed(disk, &path, time_index)?);
-        Ok(Self::new(listed.base_offset, path, file, indexes))
+        let times = match listed.time_index_bytes {
+            Some(size) => Index::listed(disk, name(TimeEntry::EXTENSION), size)?,
+            None => Index::open(disk, name(TimeEntry::EXTENSION))?,
+        };
+        let mut segment = Self::new(listed.base_offset, name("log"), file, offsets, times);
+        if let Some(size) = listed.aborted_index_bytes {
+            segment.aborted = AbortedIndex::listed(disk, name(aborted::EXTENSION), size)?;
+        }
+        Ok(segment)
     }
 
     fn new(
         base_offset: Offset,
         path: PathBuf,
         file: Arc<dyn DiskFile>,
-        (offsets, times): (Index<OffsetEntry>, Index<TimeEntry>),
+        offsets: Index<OffsetEntry>,
+        times: Index<TimeEntry>,
     ) -> Self {
         let (end, max_timestamp) = (AtomicU64::new(0), AtomicI64::new(-1));
-        let checkpointed = AtomicU32::new(0);
-        Self { base_offset, path, file, end, max_timestamp, checkpointed, offsets, times }
+        let (checkpointed, aborted) =
+            (AtomicU32::new(0), AbortedIndex::empty(path.with_extension(aborted::EXTENSION)));
+        Self { base_offset, path, file, end, max_timestamp, checkpointed, offsets, times, aborted }
+    }
+
+    /// Prepares a segment that was created with a suffix for the time after the rename of its files.
+    pub(crate) fn renamed(mut self) -> Self {
+        self.aborted.set_path(self.path.with_extension(aborted::EXTENSION));
+        self
     }
 
     pub(crate) fn end(&self) -> SegmentEnd {
@@ -172,6 +199,36 @@ impl Segment {
         self.file.sync().context("sync", &self.path)
     }
 
+    /// Writes the index entries that wait in memory, and makes the batches and all indexes durable.
+    pub(crate) fn sync_with_indexes(&self) -> Result<(), StorageError> {
+        self.sync()?;
+        self.offsets.sync()?;
+        self.times.sync()?;
+        self.aborted.sync()
+    }
+
+    /// Reads the batch at `position`, which has this header, and checks its CRC.
+    pub(crate) fn read_batch(
+        &self,
+        position: u32,
+        header: &BatchHeader,
+    ) -> Result<RecordBatch, StorageError> {
+        let corrupt =
+            |reason: &dyn ToString| StorageError::corrupt(&self.path, position.into(), reason.to_string());
+        if batch_size(header) > self.end().position.saturating_sub(position) {
+            return Err(corrupt(&"batch is longer than its segment"));
+        }
+        let mut buffer = vec![0; header.size_bytes()];
+        let read = self.read_at(&mut buffer, position.into())?;
+        buffer.truncate(read);
+        let batch = RecordBatch::take(&mut buffer.into()).and_then(|batch| batch.check_crc().map(|()| batch));
+        batch.map_err(|error| corrupt(&error))
+    }
+
+    pub(crate) fn set_modified(&self, at: Timestamp) -> Result<(), StorageError> {
+        self.file.set_modified(at).context("set the time of", &self.path)
+    }
+
     pub(crate) fn slice(&self, from: u32, to: u32) -> Result<Records, StorageError> {
         self.file.slice(from.into(), (to - from).into()).context("read", &self.path)
     }
@@ -232,6 +289,36 @@ impl Segment {
         Ok(boundary)
     }
 
+    /// The end of the segment without the batch that holds `offset` and the batches after it.
+    pub(crate) fn end_before(&self, offset: Offset) -> Result<SegmentEnd, StorageError> {
+        let relative = offset - self.base_offset;
+        let indexed = self.offsets.last_where(|entry| i64::from(entry.relative_offset) < relative)?;
+        let mut end = SegmentEnd { position: 0, offset: self.base_offset };
+        for found in self.walk(indexed.map_or(0, |entry| entry.position), self.end().position) {
+            let (position, header) = found?;
+            if header.last_offset() >= offset {
+                break;
+            }
+            end = SegmentEnd {
+                position: position.saturating_add(batch_size(&header)),
+                offset: header.next_offset(),
+            };
+        }
+        Ok(end)
+    }
+
+    /// Durably removes everything from `end` on. The indexes come last, because recovery repairs them.
+    pub(crate) fn truncate(&self, end: SegmentEnd) -> Result<(), StorageError> {
+        self.set_end(end);
+        self.checkpointed.fetch_min(end.position, Ordering::Relaxed);
+        self.cut_to_end()?;
+        self.sync()?;
+        self.offsets.truncate(|entry| entry.position < end.position)?;
+        self.times.truncate(|entry| i64::from(entry.relative_offset) < end.offset - self.base_offset)?;
+        self.aborted.truncate(self.aborted.count_below(end.offset)?)?;
+        self.aborted.sync()
+    }
+
     /// Removes the files. Readers that hold the segment go on reading.
     pub(crate) fn remove(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         remove_files(disk, &self.path)
@@ -240,14 +327,7 @@ impl Segment {
 
 /// Removes the files of the segment whose log is at `path`, as far as they are there.
 pub(crate) fn remove_files(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    // The log goes last, so that a crash in between leaves a segment whose indexes are made again.
-    EXTENSIONS.iter().try_for_each(|extension| {
-        let path = path.with_extension(extension);
-        match disk.remove_file(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => removed.context("remove", &path),
-        }
-    })
+    EXTENSIONS.iter().try_for_each(|extension| remove_if_there(disk, &path.with_extension(extension)))
 }
 
 /// Bytes of a batch, which never exceeds the 2 GiB of a segment.

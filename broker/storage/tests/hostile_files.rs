@@ -44,7 +44,7 @@ fn mk_directory() -> MemDisk {
         coordinator_epoch: -1,
         transaction_start: Offset(-1),
     };
-    log.write_producer_snapshot(log.end_offset(), &[producer]).unwrap();
+    log.write_snapshot(&vec![producer]).unwrap();
     log.close().unwrap();
     write_topic_id(&disk, folder, TopicId(Uuid::from_u128(9))).unwrap();
     let offsets = [(PartitionKey::of_folder("truck_gps-0").unwrap(), Offset(4))].into_iter().collect();
@@ -71,7 +71,7 @@ fn read_everything(disk: &MemDisk, clean: bool) {
     let _ = read_start_offsets(disk, directory);
     let _ = read_topic_id(disk, folder);
     let Ok(log) = open(disk, clean) else { return };
-    let _ = log.producer_snapshot();
+    let _ = log.replay(&mut ());
     let _ = log.offset_for_timestamp(Timestamp(0), Offset(i64::MAX));
     let _ = log.headers_from(log.start_offset(), |_| ());
     let limits = ReadLimits { end_offset: Offset(i64::MAX), bytes_max: 1 << 20, at_least_one: true };

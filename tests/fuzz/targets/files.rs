@@ -107,12 +107,12 @@ fn read_directory(disk: &MemDisk) {
 fn work(log: &Log, opening: Opening) -> Result<(), StorageError> {
     let limits = ReadLimits { end_offset: Offset(i64::MAX), bytes_max: 1 << 20, at_least_one: true };
     let (start, end) = (log.start_offset(), log.end_offset());
-    let _ = log.producer_snapshot();
+    let _ = log.replay(&mut ());
     let _ = log.headers_from(start, |_| ());
     for timestamp in [-1, 0, 1_000, i64::MAX] {
         let _ = log.offset_for_timestamp(Timestamp(timestamp), Offset(i64::MAX));
     }
-    let _ = log.read(start, limits);
+    let _ = log.read_committed(start, limits);
     for epoch in -1..4 {
         let _ = log.end_of_epoch(LeaderEpoch(epoch));
     }

@@ -4,7 +4,7 @@
 //! Which one is closed is found by going round: a file that was used since the last round stays for another. A slice on
 //! its way to a socket holds its file open by itself. An open file keeps its contents when its name is removed or
 //! goes to another file, as on any disk; this one therefore opens a file before it takes its name away, and
-//! follows files and folders that are renamed.
+//! follows files and folders that are renamed. A handle never opens another file that has taken its name.
 //!
 //! Closing a file with unsynced writes loses nothing: they are the inode's, and where the kernel fails to write them,
 //! it tells the next sync of the file, through whichever descriptor (Linux since 4.16), unless it has forgotten the inode
@@ -78,13 +78,12 @@ impl LazyDisk {
         let file = lock(&self.0.files).remove(path.as_os_str()).and_then(|file| file.upgrade());
         if let Some(file) = file {
             let path = lock(&file.path);
-            {
-                // Whoever closes files looks under this lock.
-                let _open = lock(&self.0.open);
-                file.is_kept.store(true, Ordering::Relaxed);
-            }
-            // A file that cannot be opened now could not be read later either.
-            let _ = file.open_as(&path);
+            // If the file cannot be opened now, every later call on its handle fails.
+            let opened = file.open_as(&path).ok();
+            // Eviction checks the flag under this lock.
+            let _open = lock(&self.0.open);
+            file.is_kept.store(true, Ordering::Relaxed);
+            file.file.store(opened.map(Arc::new));
         }
     }
 }
@@ -194,6 +193,9 @@ impl LazyFile {
     fn open_as(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = &*self.file.load() {
             return Ok(Arc::clone(file));
+        }
+        if self.is_kept.load(Ordering::Relaxed) {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the file was removed or replaced"));
         }
         let file = self.shared.disk.open(path, Open::Existing)?;
         self.opened(file.clone());

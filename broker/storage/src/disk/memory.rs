@@ -293,7 +293,8 @@ impl Disk for MemDisk {
         if !matches!(state.names.get(path), Some(None)) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let inside = state.names.iter().filter(|(name, _)| name.parent() == Some(path));
+        let below = state.names.range(path.to_owned()..).take_while(|(name, _)| name.starts_with(path));
+        let inside = below.filter(|(name, _)| name.parent() == Some(path));
         Ok(inside
             .filter_map(|(name, file)| {
                 let size_bytes = file.as_ref().map_or(0, |file| lock(file).current.len() as u64);
@@ -389,8 +390,12 @@ impl DiskFile for MemFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        lock(&self.disk).change(Call::Write)?;
         let length = usize::try_from(length).map_err(io::Error::other)?;
+        let grows = length > lock(&self.contents).current.len();
+        match lock(&self.disk).change(Call::Write) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && !grows => {}
+            changed => changed?,
+        }
         lock(&self.contents).apply(Change::Length(length));
         Ok(())
     }

@@ -4,9 +4,8 @@
 //! |---|---|---|
 //! | read the dirty part, note where each key was written last | [`Log::cleaning`] | - |
 //! | group finished segments so that each group becomes one | [`Cleaning::next_group`] | - |
-//! | begin the group's segment | [`Log::begin_cleaned`] | `.log.cleaned` |
+//! | begin the group's segment | [`Log::begin_cleaned`] | `.log.cleaned`, `.index.cleaned` ... |
 //! | write what stays of the group into it | [`Cleaning::fill`] | - |
-//! | write its indexes beside it | [`Cleaned::write_indexes`] | `.index.cleaned` ... |
 //! | put it in the place of the group | [`Log::swap`] | `.cleaned` -> `.swap` -> live; the old ones `.deleted` |
 //!
 //! The owner decides when, from where to where, and may stop it at any point: what is not swapped is thrown away. It
@@ -19,6 +18,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_protocol::records::{BatchError, DeleteHorizon, Filtered, Record, RecordBatch};
 use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -27,7 +27,7 @@ use super::Log;
 use crate::error::StorageError;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
-use crate::segment::scan::BatchCheck;
+use crate::segment::scan::{BatchCheck, Checked};
 
 mod keys;
 mod output;
@@ -37,6 +37,9 @@ mod transactions;
 use keys::KeyTable;
 pub use output::Cleaned;
 use transactions::{Fate, Transactions};
+
+/// The offsets whose aborted transactions are in memory at a time.
+const ABORTED_WINDOW_OFFSETS: i64 = 16_384;
 
 /// The last thing that an idempotent producer wrote, which must stay for its next sequence to be checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +72,10 @@ pub type Pace<'a> = dyn FnMut(u64) -> bool + 'a;
 #[derive(Debug)]
 pub struct Cleaning<'a> {
     log: &'a Log,
+    /// The segments when the cleaning began.
+    segments: Arc<Vec<Arc<Segment>>>,
+    /// The truncations of the log until then.
+    truncations: u64,
     rules: CleanRules,
     keys: KeyTable,
     transactions: Transactions,
@@ -85,6 +92,8 @@ pub struct Group {
     segments: Vec<Arc<Segment>>,
     /// The base of the segment after them.
     end: Offset,
+    /// A later truncation may have removed the records that replace those of the group.
+    truncations: u64,
 }
 
 impl Log {
@@ -102,8 +111,14 @@ impl Log {
         let keys = KeyTable::new(records, rules.table_bytes_max, rules.table_load_factor);
         let transactions = Transactions::default();
         let (bound, end, groups) = (dirty.end, dirty.start, VecDeque::new());
-        let mut cleaning = Cleaning { log: self, rules, keys, transactions, bound, end, groups };
+        let (segments, truncations) = {
+            let _writer = self.lock_to_change()?;
+            (self.segments.load_full(), self.truncations.load(Ordering::Acquire))
+        };
+        let mut cleaning =
+            Cleaning { log: self, segments, truncations, rules, keys, transactions, bound, end, groups };
         cleaning.collect_keys(dirty, pace)?;
+        cleaning.transactions = Transactions::default();
         cleaning.group_segments();
         Ok(cleaning)
     }
@@ -136,16 +151,29 @@ impl Cleaning<'_> {
         cleaned: &mut Cleaned,
         pace: &mut Pace<'_>,
     ) -> Result<(), StorageError> {
-        let ends = group.segments.iter().skip(1).map(|next| next.base_offset).chain([group.end]);
-        for (segment, end) in group.segments.iter().zip(ends) {
-            self.transactions.expect(self.log.aborted_transactions(segment.base_offset, end)?);
-            each_batch(segment, 0, pace, |batch| {
-                let (kept, aborted) = self.judge(batch)?;
-                Ok(cleaned.push(kept, aborted))
+        for segment in &group.segments {
+            each_batch(segment, 0, pace, |position, batch| {
+                let fate = self.pass(segment, position, batch)?;
+                let kept = self
+                    .filter(batch, fate)
+                    .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
+                if let Fate::Aborts(aborted) = fate {
+                    cleaned.push_aborted(self.log, aborted)?;
+                }
+                kept.map_or(Ok(()), |kept| cleaned.push(&kept)).map(|()| true)
             })?;
-            cleaned.write()?;
         }
         cleaned.finish(group.segments.last().and_then(|last| last.modified()))
+    }
+
+    /// Passes through the next batch, after loading the aborted transactions that it can belong to.
+    fn pass(&mut self, segment: &Segment, position: u64, batch: &RecordBatch) -> Result<Fate, StorageError> {
+        let header = batch.header();
+        if header.last_offset() >= self.transactions.loaded_end {
+            let end = Offset(header.next_offset().0.saturating_add(ABORTED_WINDOW_OFFSETS));
+            self.transactions.load(self.log.aborted_in(&self.segments, header.base_offset, end)?, end);
+        }
+        self.transactions.pass(batch).map_err(|error| StorageError::corrupt(&segment.path, position, error))
     }
 
     fn collect_keys(
@@ -153,9 +181,7 @@ impl Cleaning<'_> {
         dirty: std::ops::Range<Offset>,
         pace: &mut Pace<'_>,
     ) -> Result<(), StorageError> {
-        let segments = self.log.segments.load_full();
-        let mut transactions = Transactions::default();
-        transactions.expect(self.log.aborted_transactions(dirty.start, dirty.end)?);
+        let segments = self.segments.clone();
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1).map_or(dirty.end, |next| next.base_offset);
             if segment.base_offset >= dirty.end || next <= dirty.start {
@@ -164,8 +190,11 @@ impl Cleaning<'_> {
             let from = segment.find(dirty.start.max(segment.base_offset), segment.end())?;
             let mut is_full = false;
             if let Some((position, _)) = from {
-                each_batch(segment, position, pace, |batch| {
-                    is_full = !self.note_keys(batch, &mut transactions, dirty.start)?;
+                each_batch(segment, position, pace, |position, batch| {
+                    let fate = self.pass(segment, position, batch)?;
+                    let has_room = self.note_keys(batch, fate, dirty.start);
+                    is_full =
+                        !has_room.map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
                     Ok(!is_full)
                 })?;
             }
@@ -178,14 +207,9 @@ impl Cleaning<'_> {
     }
 
     /// False where there is no room for all keys of the batch.
-    fn note_keys(
-        &mut self,
-        batch: &RecordBatch,
-        transactions: &mut Transactions,
-        start: Offset,
-    ) -> Result<bool, BatchError> {
+    fn note_keys(&mut self, batch: &RecordBatch, fate: Fate, start: Offset) -> Result<bool, BatchError> {
         let header = batch.header();
-        if transactions.pass(batch)? == Fate::Needed && !header.attributes.is_control() {
+        if fate == Fate::Needed && !header.attributes.is_control() {
             for record in batch.records()? {
                 let record = record?;
                 let Some(key) = record.key.filter(|_| record.offset >= start) else { continue };
@@ -198,14 +222,9 @@ impl Cleaning<'_> {
         Ok(true)
     }
 
-    /// What stays of a batch, and the aborted transaction whose marker it is.
-    fn judge(
-        &mut self,
-        batch: &RecordBatch,
-    ) -> Result<(Option<RecordBatch>, Option<crate::AbortedTransaction>), BatchError> {
+    /// The part of a batch that stays.
+    fn filter(&self, batch: &RecordBatch, fate: Fate) -> Result<Option<RecordBatch>, BatchError> {
         let header = *batch.header();
-        let fate = self.transactions.pass(batch)?;
-        let aborted = if let Fate::Aborts(aborted) = fate { Some(aborted) } else { None };
         let is_marker = header.attributes.is_control();
         let has_expired = header.attributes.has_delete_horizon() && header.base_timestamp <= self.rules.now;
         let is_unneeded = fate == Fate::Unneeded;
@@ -218,12 +237,11 @@ impl Cleaning<'_> {
         } else {
             batch.filter(horizon, |record| is_marker || self.keeps(record, has_expired))?
         };
-        let kept = match filtered {
+        Ok(match filtered {
             Filtered::Same => Some(batch.clone()),
             Filtered::Changed(changed) => Some(changed),
             Filtered::Empty => self.must_stay(batch).then(|| batch.emptied()),
-        };
-        Ok((kept, aborted))
+        })
     }
 
     /// Whether a record is the last of its key, and no tombstone whose time is over.
@@ -251,7 +269,7 @@ impl Cleaning<'_> {
     }
 
     fn group_segments(&mut self) {
-        let segments = self.log.segments.load_full();
+        let (segments, truncations) = (self.segments.clone(), self.truncations);
         let config = self.log.lock().config;
         let mut group: Option<(Group, Size)> = None;
         for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
@@ -266,7 +284,7 @@ impl Cleaning<'_> {
                     *total = total.plus(&size);
                 }
                 _ => {
-                    let begun = (Group { segments: vec![segment.clone()], end }, size);
+                    let begun = (Group { segments: vec![segment.clone()], end, truncations }, size);
                     self.groups.extend(group.replace(begun).map(|(group, _)| group));
                 }
             }
@@ -323,16 +341,19 @@ fn each_batch(
     segment: &Segment,
     position: u32,
     pace: &mut Pace<'_>,
-    mut see: impl FnMut(&RecordBatch) -> Result<bool, BatchError>,
+    mut see: impl FnMut(u64, &RecordBatch) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
     let mut batches = BatchCheck::new(segment, position);
     let mut next = u64::from(position);
     for found in &mut batches {
-        let (at, batch) = found?;
+        let Checked { position: at, batch, .. } = found?;
+        let legacy =
+            || StorageError::corrupt(&segment.path, at, "the message formats 0 and 1 cannot be compacted");
+        let batch = batch.ok_or_else(legacy)?;
         if !pace(batch.size_bytes() as u64) {
             return Err(StorageError::Interrupted { path: segment.path.clone() });
         }
-        if !see(&batch).map_err(|error| StorageError::corrupt(&segment.path, at, error))? {
+        if !see(at, &batch)? {
             return Ok(());
         }
         next = at + batch.size_bytes() as u64;

@@ -7,7 +7,8 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use milena_protocol::Timestamp;
 
 use super::Log;
-use super::clean::swap::{DELETED, remove_if_there};
+use super::clean::swap::DELETED;
+use crate::disk::remove_if_there;
 use crate::error::{Context, StorageError};
 use crate::segment::{EXTENSIONS, Segment};
 
@@ -18,42 +19,48 @@ const FILES_MAX: usize = 10_000;
 pub(super) type Condemned = Vec<(PathBuf, Option<Timestamp>)>;
 
 impl Log {
-    /// Takes the files of `segments` out of the log. Those that were renamed before the disk refused are swept too.
+    /// Renames the files of `segments`, the oldest first. The caller closes the log if this fails.
     pub(super) fn condemn(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
-        let mut renamed = Vec::new();
-        // The log goes last, so that a crash in between leaves a segment whose indexes are made again.
-        let mut paths =
-            segments.iter().flat_map(|segment| EXTENSIONS.map(|ending| segment.path.with_extension(ending)));
-        let done = paths.try_for_each(|path| {
-            let target = path.with_added_extension(DELETED);
-            match self.disk.rename(&path, &target) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-                done => done.context("rename", &path).map(|()| renamed.push((target, None))),
+        let paths = segments.iter().flat_map(|segment| EXTENSIONS.map(|it| segment.path.with_extension(it)));
+        for path in paths {
+            if self.lock_condemned().len() >= FILES_MAX {
+                remove_if_there(&*self.disk, &path)?;
+                continue;
             }
-        });
-        let mut condemned = self.lock_condemned();
-        condemned.append(&mut renamed);
-        let excess = condemned.len().saturating_sub(FILES_MAX);
-        let now: Vec<_> = condemned.drain(..excess).collect();
-        drop(condemned);
-        done.and(now.iter().try_for_each(|(path, _)| remove_if_there(&*self.disk, path)))
+            let target = path.with_added_extension(DELETED);
+            match self.disk.rename(&path, &target).context("rename", &path) {
+                Ok(()) => self.lock_condemned().push((target, None)),
+                Err(error) if error.is_missing() => {}
+                // A longer name can need space, and a removal needs none.
+                Err(error) if error.is_full() => remove_if_there(&*self.disk, &path)?,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Removes files of deleted segments that waited for `file.delete.delay.ms`, counted from the first call that sees
     /// them.
     ///
     /// # Errors
-    /// Of the disk. What could not be removed is left to the next opening.
+    /// Disk errors. The remaining files are removed by the next call, or by recovery if the log is closed.
     pub fn sweep(&self, now: Timestamp) -> Result<(), StorageError> {
         if self.lock_condemned().is_empty() {
             return Ok(());
         }
-        let delay_ms = self.lock().config.file_delete_delay_ms;
+        let delay_ms = self.lock_to_change()?.config.file_delete_delay_ms;
         let is_due = |(_, since): &mut (PathBuf, Option<Timestamp>)| {
             now.ms_since(*since.get_or_insert(now)) >= delay_ms
         };
-        let due: Vec<_> = self.lock_condemned().extract_if(.., is_due).collect();
-        due.iter().try_for_each(|(path, _)| remove_if_there(&*self.disk, path))
+        let mut due: Vec<_> = self.lock_condemned().extract_if(.., is_due).collect();
+        while let Some((path, _)) = due.last() {
+            if let Err(error) = self.undoable(|| remove_if_there(&*self.disk, path)) {
+                self.lock_condemned().append(&mut due);
+                return Err(error);
+            }
+            due.pop();
+        }
+        Ok(())
     }
 
     /// Removes the files at once where nobody wants them to wait. The caller does not hold the lock of appends.

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use milena_protocol::{LeaderEpoch, Offset};
 
-use super::Log;
+use super::{Log, Placed, Writer};
 use crate::checkpoint;
 use crate::disk::Disk;
 use crate::error::StorageError;
@@ -64,54 +64,69 @@ impl Log {
         }
     }
 
-    /// Notes epochs that begin, and writes the file if there is a new one.
-    pub(super) fn assign_epochs(
+    /// Writes the file if `batches` begin an epoch or the file is stale. Returns the epochs to publish with the batches.
+    pub(super) fn write_new_epochs(
         &self,
-        begun: impl Iterator<Item = (LeaderEpoch, Offset)>,
-    ) -> Result<(), StorageError> {
-        let known = self.epochs.load();
-        let mut newest = known.last().map_or(LeaderEpoch(-1), |start| start.epoch);
-        let mut added = Vec::new();
-        for (epoch, start_offset) in begun {
-            if epoch > newest {
-                newest = epoch;
-                added.push(EpochStart { epoch, start_offset });
-            }
+        writer: &mut Writer,
+        batches: &[Placed<'_>],
+    ) -> Result<Option<Vec<EpochStart>>, StorageError> {
+        let newest = self.last_epoch().unwrap_or(LeaderEpoch::NONE);
+        if !writer.has_stale_epochs && batches.iter().all(|placed| placed.leader_epoch <= newest) {
+            return Ok(None);
         }
-        if added.is_empty() {
-            return Ok(());
-        }
-        let mut epochs = known.to_vec();
-        epochs.extend(added);
-        self.store_epochs(epochs)
+        let mut epochs = self.epochs.load().to_vec();
+        batches.iter().for_each(|placed| add(&mut epochs, placed.leader_epoch, placed.base_offset));
+        writer.has_stale_epochs = true;
+        save(&*self.disk, &self.folder, &epochs, false)?;
+        Ok(Some(epochs))
+    }
+
+    pub(super) fn publish_epochs(&self, epochs: Vec<EpochStart>) {
+        self.epochs.store(Arc::new(epochs));
+        self.epochs_changed.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Keeps the epochs that began before `end`.
-    pub(super) fn truncate_epochs(&self, end: Offset) -> Result<(), StorageError> {
+    pub(super) fn truncate_epochs(&self, writer: &mut Writer, end: Offset) -> Result<(), StorageError> {
         let mut epochs = self.epochs.load().to_vec();
         epochs.retain(|start| start.start_offset < end);
-        self.store_epochs(epochs)
+        self.set_epochs(writer, epochs);
+        self.write_stale_epochs(writer)
     }
 
-    /// Forgets epochs that ended before `start`; the one that `start` lies in begins there from now on.
-    pub(super) fn trim_epochs(&self, start: Offset) -> Result<(), StorageError> {
+    /// Removes the epochs that ended before `start`, and lets the first one begin there. The file is written later: a full
+    /// disk has no space for it, and its additional lines are true.
+    pub(super) fn trim_epochs(&self, writer: &mut Writer, start: Offset) {
         let mut epochs = self.epochs.load().to_vec();
         let ended = epochs.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);
         epochs.drain(..ended);
         if let Some(first) = epochs.first_mut() {
             first.start_offset = first.start_offset.max(start);
         }
-        self.store_epochs(epochs)
+        self.set_epochs(writer, epochs);
     }
 
-    fn store_epochs(&self, epochs: Vec<EpochStart>) -> Result<(), StorageError> {
-        if **self.epochs.load() == epochs {
-            return Ok(());
+    pub(super) fn write_stale_epochs(&self, writer: &mut Writer) -> Result<(), StorageError> {
+        if writer.has_stale_epochs {
+            save(&*self.disk, &self.folder, &self.epochs.load(), false)?;
+            self.epochs_changed.fetch_add(1, Ordering::AcqRel);
+            writer.has_stale_epochs = false;
         }
-        save(&*self.disk, &self.folder, &epochs, false)?;
-        self.epochs.store(Arc::new(epochs));
-        self.epochs_changed.fetch_add(1, Ordering::AcqRel);
         Ok(())
+    }
+
+    fn set_epochs(&self, writer: &mut Writer, epochs: Vec<EpochStart>) {
+        if **self.epochs.load() != epochs {
+            self.publish_epochs(epochs);
+            writer.has_stale_epochs = true;
+        }
+    }
+}
+
+/// Adds `epoch` if it is newer than the last one.
+pub(super) fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset: Offset) {
+    if epochs.last().map_or(LeaderEpoch::NONE, |last| last.epoch) < epoch {
+        epochs.push(EpochStart { epoch, start_offset });
     }
 }
 

@@ -5,18 +5,15 @@
 //! | [`Log::flush`] | records; of finished segments the indexes too | the durable end; the recovery point to the active segment |
 //! | [`Log::checkpoint`] | the active segment's indexes as well | the recovery point to the end |
 //!
-//! A recovery point promises more than records: the start after a crash trusts indexes and epochs below it.
+//! A recovery point promises more than records: the start after a crash trusts the indexes, epochs and producer
+//! snapshots below it.
 
-use std::io;
-use std::sync::PoisonError;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use milena_protocol::Offset;
 
 use super::{Log, epochs};
-use crate::aborted;
 use crate::error::{Context, StorageError};
-use crate::index::{Index, OffsetEntry, TimeEntry};
 
 impl Log {
     /// The records below are durable.
@@ -37,47 +34,45 @@ impl Log {
     /// Makes everything that was appended before the call durable.
     ///
     /// # Errors
-    /// Of the disk. What was not durable before must be taken as lost after a failed sync, and every later call fails.
+    /// Disk errors. A failed sync closes the log, and what was not durable before must be taken as lost.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.syncing(|| self.flush_alone())
     }
 
-    /// One at a time, and none after one that failed: the kernel reports a failed write once, to whoever syncs next.
+    /// Runs one sync at a time, and none after one that failed: the kernel reports a failed write only to the next sync.
     pub(super) fn syncing(
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut has_failed = self.has_failed.lock().unwrap_or_else(PoisonError::into_inner);
-        if *has_failed {
-            return Err(io::Error::other("an earlier sync failed")).context("sync", &self.folder);
-        }
-        let done = sync();
-        *has_failed = done.as_ref().is_err_and(StorageError::is_sync);
-        done
+        let _syncs = self.lock_syncs();
+        self.check_open()?;
+        self.undoable(sync)
     }
 
     fn flush_alone(&self) -> Result<(), StorageError> {
-        let truncations = self.truncations.load(Ordering::Acquire);
         let (durable, indexed) = (self.durable_end(), self.recovery_point());
         let segments = self.segments.load_full();
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
         let end = active.end().offset;
         for segment in finished.iter().filter(|segment| segment.end().offset > indexed) {
             // Its records may be durable, but not that the file ends with them.
-            segment.sync()?;
-            segment.offsets.sync()?;
-            segment.times.sync()?;
-            aborted::sync(&*self.disk, &segment.path.with_extension(aborted::EXTENSION))?;
+            segment.sync_with_indexes()?;
         }
         if end > durable {
             active.sync()?;
         }
         self.sync_names()?;
+        self.durable_end.fetch_max(end.0, Ordering::AcqRel);
         if active.base_offset > indexed {
-            self.sync_epochs()?;
-            self.reach(&self.recovery_point, active.base_offset, truncations);
+            self.move_recovery_point(active.base_offset)?;
         }
-        self.reach(&self.durable_end, end, truncations);
+        Ok(())
+    }
+
+    fn move_recovery_point(&self, offset: Offset) -> Result<(), StorageError> {
+        self.sync_snapshots(self.recovery_point())?;
+        self.sync_epochs()?;
+        self.recovery_point.fetch_max(offset.0, Ordering::AcqRel);
         Ok(())
     }
 
@@ -86,39 +81,32 @@ impl Log {
     /// # Errors
     /// As there.
     pub fn checkpoint(&self) -> Result<(), StorageError> {
-        self.syncing(|| self.checkpoint_with(Index::sync_written, Index::sync_written))
+        self.syncing(|| {
+            let (active, end) = {
+                let (mut writer, active) = (self.lock(), self.active());
+                // Entries that come later are those of later batches.
+                writer.indexer(&active)?.index_time(&active);
+                active.offsets.write()?;
+                active.times.write()?;
+                let end = active.end();
+                (active, end)
+            };
+            self.flush_alone()?;
+            active.offsets.sync_written()?;
+            active.times.sync_written()?;
+            active.aborted.sync()?;
+            self.move_recovery_point(end.offset)?;
+            active.set_checkpointed(end.position);
+            Ok(())
+        })
     }
 
-    fn checkpoint_with(
-        &self,
-        sync_offsets: fn(&Index<OffsetEntry>) -> Result<(), StorageError>,
-        sync_times: fn(&Index<TimeEntry>) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let truncations = self.truncations.load(Ordering::Acquire);
-        let (active, end) = {
-            let mut writer = self.lock();
-            let active = self.active();
-            writer.resume_once(&active)?;
-            // Entries that come later are those of later batches.
-            writer.seal(&active)?;
-            let end = active.end();
-            (active, end)
-        };
-        self.flush_alone()?;
-        sync_offsets(&active.offsets)?;
-        sync_times(&active.times)?;
-        aborted::sync(&*self.disk, &active.path.with_extension(aborted::EXTENSION))?;
-        self.sync_epochs()?;
-        active.set_checkpointed(end.position);
-        self.reach(&self.recovery_point, end.offset, truncations);
-        Ok(())
-    }
-
-    /// Flushes and brings the active segment's indexes to disk. The log can then be opened as `clean`.
+    /// Makes everything durable. The log can then be opened as `clean`.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Disk errors.
     pub fn close(&self) -> Result<(), StorageError> {
+        self.finish()?;
         if !self.was_written() {
             return Ok(());
         }
@@ -126,26 +114,30 @@ impl Log {
         if is_empty && self.recovery_point() == self.end_offset() {
             return self.flush();
         }
-        self.active().cut_excess()?;
-        self.syncing(|| self.checkpoint_with(Index::sync, Index::sync))
+        self.checkpoint()?;
+        self.syncing(|| self.active().sync())
     }
 
-    /// Writes everything that [`Log::close`] would, and syncs nothing: for an owner of many logs, who syncs the disk as a
-    /// whole and then calls [`Log::finished`]. Nothing may be appended in between.
+    /// Writes everything that [`Log::close`] would, and syncs nothing. An owner of many logs then syncs the whole disk and
+    /// calls [`Log::finished`]. Nothing may be appended in between.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Disk errors.
     pub fn finish(&self) -> Result<(), StorageError> {
-        if self.was_written() {
-            let mut writer = self.lock();
-            let active = self.active();
-            writer.resume_once(&active)?;
-            writer.seal(&active)?;
+        self.syncing(|| {
+            let (mut writer, active) = (self.lock(), self.active());
+            self.write_stale_epochs(&mut writer)?;
+            let Some(indexer) = &mut writer.indexer else { return Ok(()) };
+            indexer.index_time(&active);
             active.cut_excess()?;
-            active.offsets.cut_excess()?;
-            active.times.cut_excess()?;
-        }
-        Ok(())
+            let segments = self.segments.load();
+            let is_unsynced = |end: Offset| end > self.recovery_point() || end == active.end().offset;
+            for segment in segments.iter().filter(|segment| is_unsynced(segment.end().offset)) {
+                segment.offsets.write().and_then(|()| segment.offsets.cut_excess())?;
+                segment.times.write().and_then(|()| segment.times.cut_excess())?;
+            }
+            Ok(())
+        })
     }
 
     /// Takes in that everything is durable: the disk was synced after [`Log::finish`].
@@ -160,7 +152,7 @@ impl Log {
 
     /// Whether anything was appended or removed, or had to be read, since the log was opened as `clean`.
     pub fn was_written(&self) -> bool {
-        self.lock().is_resumed
+        self.lock().indexer.is_some()
     }
 
     /// Gives the folder's name up, which may go to another log. A flush that runs or comes later leaves its epochs alone.
@@ -172,14 +164,6 @@ impl Log {
     /// Whether [`Log::retire`] was called. What is missing from then on is no loss.
     pub fn is_retired(&self) -> bool {
         self.is_retired.load(Ordering::Acquire)
-    }
-
-    /// Moves `point` up to `offset`, unless the log was cut meanwhile: what is below may then be other records.
-    fn reach(&self, point: &AtomicI64, offset: Offset, truncations: u64) {
-        let _writer = self.lock();
-        if self.truncations.load(Ordering::Acquire) == truncations {
-            point.fetch_max(offset.0, Ordering::AcqRel);
-        }
     }
 
     /// A change counts as durable once its sync has ended well. To be called by [`Log::syncing`].

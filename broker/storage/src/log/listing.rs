@@ -1,54 +1,64 @@
-//! What the folder of a log holds, told by names and sizes alone.
+//! The contents of the directory of a log, by names and sizes alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use milena_protocol::Offset;
 
 use super::clean::swap;
-use crate::disk::{DirEntry, Disk};
+use super::open::REBUILD_MARKER;
+use crate::disk::{Disk, remove_if_there};
 use crate::error::{Context, StorageError};
-use crate::segment::{ListedSegment, offset_of_name};
+use crate::producers;
+use crate::segment::{EXTENSIONS, ListedSegment, offset_of_name, segment_path};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Listing {
     /// By base offset.
     pub(super) segments: Vec<ListedSegment>,
-    /// Offsets of producer snapshots, in no order.
-    pub(super) snapshots: Vec<Offset>,
+    /// The offsets of the producer snapshots.
+    pub(super) snapshots: BTreeSet<Offset>,
+    pub(super) has_rebuild_marker: bool,
 }
 
 impl Listing {
-    /// Lists the folder. What a crash left half done in it is completed or removed.
-    pub(super) fn of(disk: &dyn Disk, folder: &Path) -> Result<Self, StorageError> {
-        let mut listing = Self::default();
-        let mut indexes = BTreeMap::new();
+    /// Lists the directory. Completes or undoes an interrupted swap, and removes indexes whose segment is gone.
+    pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Self, StorageError> {
         let mut entries = disk.list(folder).context("list", folder)?;
         if swap::settle(disk, folder, &entries)? {
             entries = disk.list(folder).context("list", folder)?;
         }
+        let mut sizes = BTreeMap::<Offset, [Option<u64>; EXTENSIONS.len()]>::new();
         for entry in &entries {
-            listing.note(entry, &mut indexes);
+            for (index, extension) in EXTENSIONS.iter().enumerate() {
+                if let Some(base_offset) = offset_of_name(&entry.name, extension) {
+                    sizes.entry(base_offset).or_default()[index] = Some(entry.size_bytes);
+                }
+            }
         }
-        for segment in &mut listing.segments {
-            let size = |extension| indexes.get(&(segment.base_offset, extension)).copied();
-            (segment.index_bytes, segment.time_index_bytes) = (size("index"), size("timeindex"));
+        let mut segments = Vec::new();
+        for (base_offset, [log_bytes, index_bytes, time_index_bytes, aborted_index_bytes]) in sizes {
+            let remove = |extension| remove_if_there(disk, &segment_path(folder, base_offset, extension));
+            match log_bytes {
+                Some(log_bytes) => {
+                    segments.push(ListedSegment {
+                        base_offset,
+                        log_bytes,
+                        index_bytes,
+                        time_index_bytes,
+                        aborted_index_bytes,
+                    });
+                }
+                None => EXTENSIONS.into_iter().try_for_each(remove)?,
+            }
         }
-        listing.segments.sort_unstable_by_key(|segment| segment.base_offset);
-        Ok(listing)
-    }
-
-    fn note(&mut self, entry: &DirEntry, indexes: &mut BTreeMap<(Offset, &'static str), u64>) {
-        self.snapshots.extend(offset_of_name(&entry.name, "snapshot"));
-        for extension in ["index", "timeindex"] {
-            let base_offset = offset_of_name(&entry.name, extension);
-            indexes.extend(base_offset.map(|base| ((base, extension), entry.size_bytes)));
-        }
-        self.segments.extend(offset_of_name(&entry.name, "log").map(|base_offset| ListedSegment {
-            base_offset,
-            log_bytes: entry.size_bytes,
-            index_bytes: None,
-            time_index_bytes: None,
-        }));
+        Ok(Self {
+            segments,
+            snapshots: entries
+                .iter()
+                .filter_map(|entry| offset_of_name(&entry.name, producers::EXTENSION))
+                .collect(),
+            has_rebuild_marker: entries.iter().any(|entry| entry.name == REBUILD_MARKER),
+        })
     }
 }

@@ -1,9 +1,16 @@
-//! Reads: slices of a segment for the socket, and lookups by time.
+//! Reads: slices of a segment for the socket, their aborted transactions, and lookups by time.
+//!
+//! A read takes its records and its aborted transactions from one immutable list of segments, through their handles.
 
-use milena_protocol::records::{BatchHeader, RecordBatch};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_protocol::records::BatchHeader;
 use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
 
 use super::Log;
+use super::replay::index_of;
+use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
 use crate::segment::{Segment, SegmentEnd, batch_size};
 
@@ -29,6 +36,14 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// The positions of the batches of a read.
+struct Span<'a> {
+    segment: &'a Segment,
+    segment_end: SegmentEnd,
+    from: u32,
+    to: u32,
+}
+
 impl Log {
     /// Whole batches from the one that holds `from` on, all of one segment, as a slice of its file. Empty where `from`
     /// is the end, or the limits leave nothing.
@@ -37,39 +52,89 @@ impl Log {
     /// `OutOfRange` below the start or beyond the end; those of the disk.
     pub fn read(&self, from: Offset, limits: ReadLimits) -> Result<Records, StorageError> {
         let segments = self.segments.load_full();
+        self.locate(&segments, from, limits)?
+            .map_or(Ok(Records::EMPTY), |it| it.segment.slice(it.from, it.to))
+    }
+
+    /// [`Log::read`], and the aborted transactions among its records, in the order of their first offsets.
+    ///
+    /// # Errors
+    /// As there. A damaged aborted index closes the log.
+    pub fn read_committed(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<(Records, Vec<AbortedTransaction>), StorageError> {
+        let segments = self.segments.load_full();
+        let Some(span) = self.locate(&segments, from, limits)? else {
+            return Ok((Records::EMPTY, Vec::new()));
+        };
+        let mut aborted = Vec::new();
+        if self.has_aborted.load(Ordering::Acquire) {
+            let next = span.segment.walk(span.to, span.segment_end.position).next().transpose()?;
+            let to = next.map_or(span.segment_end.offset, |(_, header)| header.base_offset);
+            aborted = self.aborted_in(&segments, from, to)?;
+            aborted.sort_unstable();
+        }
+        Ok((span.segment.slice(span.from, span.to)?, aborted))
+    }
+
+    /// The aborted transactions with records in `from..to`, in the order of their markers.
+    ///
+    /// # Errors
+    /// Disk errors. A damaged aborted index closes the log.
+    pub fn aborted_transactions(
+        &self,
+        from: Offset,
+        to: Offset,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.aborted_in(&self.segments.load_full(), from, to)
+    }
+
+    pub(super) fn aborted_in(
+        &self,
+        segments: &[Arc<Segment>],
+        from: Offset,
+        to: Offset,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        let mut found = Vec::new();
+        for segment in &segments[index_of(segments, from)..] {
+            match segment.aborted.collect(from, to, &mut found) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error @ StorageError::Corrupt { .. }) => return self.or_close(|| Err(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+
+    fn locate<'a>(
+        &self,
+        segments: &'a [Arc<Segment>],
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<Option<Span<'a>>, StorageError> {
+        self.check_open()?;
         let end = segments.last().map_or(Offset(0), |segment| segment.end().offset);
         if from < self.start_offset() || from > end {
             return Err(self.out_of_range(from));
         }
         if from >= limits.end_offset.min(end) {
-            return Ok(Records::EMPTY);
+            return Ok(None);
         }
-        let first = segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
-        for segment in &segments[first..] {
-            let end = segment.end();
-            if let Some((position, header)) = segment.find(from, end)? {
-                return read_segment(segment, (position, &header), end, limits);
+        for segment in &segments[index_of(segments, from)..] {
+            let segment_end = segment.end();
+            if let Some((position, header)) = segment.find(from, segment_end)? {
+                // After a gap, the first batch can lie beyond the limit.
+                if header.base_offset >= limits.end_offset {
+                    return Ok(None);
+                }
+                let to = end_of_read(segment, position, &header, segment_end, limits)?;
+                return Ok((to > position).then_some(Span { segment, segment_end, from: position, to }));
             }
         }
-        Ok(Records::EMPTY)
-    }
-
-    /// The offset after the batches of a read that began at `from` and yielded `bytes`.
-    ///
-    /// # Errors
-    /// Of the disk; `Corrupt`.
-    pub fn offset_after(&self, from: Offset, bytes: usize) -> Result<Offset, StorageError> {
-        let segments = self.segments.load_full();
-        let first = segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
-        for segment in &segments[first..] {
-            let end = segment.end();
-            if let Some((position, _)) = segment.find(from, end)? {
-                let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-                let last = segment.walk(position, position.saturating_add(bytes).min(end.position)).last();
-                return Ok(last.transpose()?.map_or(from, |(_, header)| header.next_offset()));
-            }
-        }
-        Ok(from)
+        Ok(None)
     }
 
     /// The first record at or after the log start, and before `end_offset`, whose timestamp is `timestamp` or later.
@@ -90,6 +155,7 @@ impl Log {
         start: Offset,
         end_offset: Offset,
     ) -> Result<Option<TimestampedOffset>, StorageError> {
+        self.check_open()?;
         for segment in self.segments.load_full().iter() {
             if segment.end().offset <= start || segment.max_timestamp()? < timestamp {
                 continue;
@@ -118,12 +184,14 @@ impl Log {
     }
 }
 
-fn read_segment(
+/// The position after the last batch of a read whose first batch is at `position`.
+fn end_of_read(
     segment: &Segment,
-    (position, header): (u32, &BatchHeader),
+    position: u32,
+    header: &BatchHeader,
     end: SegmentEnd,
     limits: ReadLimits,
-) -> Result<Records, StorageError> {
+) -> Result<u32, StorageError> {
     let to = if limits.end_offset >= end.offset {
         end.position
     } else {
@@ -134,14 +202,8 @@ fn read_segment(
         Ok(limit) if limit < to => segment.last_boundary(position, limit, to)?,
         _ => to,
     };
-    if to > position {
-        return segment.slice(position, to);
-    }
-    let first_end = position + batch_size(header);
-    if limits.at_least_one && first_end <= end.position {
-        return segment.slice(position, first_end);
-    }
-    Ok(Records::EMPTY)
+    let first_end = position.saturating_add(batch_size(header));
+    Ok(if limits.at_least_one && first_end <= end.position { to.max(first_end) } else { to })
 }
 
 fn find_timestamp(
@@ -159,7 +221,7 @@ fn find_timestamp(
         if header.max_timestamp < timestamp {
             continue;
         }
-        let batch = read_batch(segment, position, &header)?;
+        let batch = segment.read_batch(position, &header)?;
         let damage = |error| StorageError::corrupt(&segment.path, position.into(), error);
         for record in batch.records().map_err(damage)? {
             let record = record.map_err(damage)?;
@@ -171,20 +233,4 @@ fn find_timestamp(
         }
     }
     Ok(None)
-}
-
-fn read_batch(segment: &Segment, position: u32, header: &BatchHeader) -> Result<RecordBatch, StorageError> {
-    let left = segment.end().position.saturating_sub(position);
-    if header.size_bytes() as u64 > u64::from(left) {
-        return Err(StorageError::corrupt(
-            &segment.path,
-            position.into(),
-            "batch is longer than its segment",
-        ));
-    }
-    let mut buffer = vec![0; header.size_bytes()];
-    let read = segment.read_at(&mut buffer, position.into())?;
-    buffer.truncate(read);
-    RecordBatch::take(&mut buffer.into())
-        .map_err(|error| StorageError::corrupt(&segment.path, position.into(), error))
 }

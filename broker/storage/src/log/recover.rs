@@ -1,391 +1,331 @@
-//! Opening a log: which segments are there, where the last one ends, and what a crash left of the tail.
+//! Recovers the segments of a log: which ones exist, where the last one ends, and what a crash left of the tail.
 //!
-//! After a stop in order nothing is read: names and sizes tell the segments, the recovery point is the end, and the
-//! producer snapshot that a stop leaves there confirms it. The first append looks at the end of the last segment. After
-//! a crash every segment is read from the last index entry before the recovery point on: each batch must be whole, carry
-//! a valid CRC and follow the one before. From the first that does not, the segment is cut and later segments are
-//! removed; indexes and epochs beyond the recovery point are made again. What follows the first marker of a transaction there is
-//! left to the owner, who replays it: the index of aborted transactions needs to know where each began.
+//! After a clean shutdown nothing is read: the recovery point is the end, if the size of the log and a producer snapshot
+//! confirm it. The first append checks the end of the last segment.
+//!
+//! After a crash the log is read from the last index entry before the recovery point. Each batch must be whole, have a
+//! correct CRC and follow the one before. The log is truncated at the first damage, and the removed bytes move to side files
+//! ([`super::side_files`]). The indexes and epochs beyond the recovery point are rebuilt.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use milena_protocol::Offset;
 use milena_protocol::records::BatchHeader;
-use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
+use super::append::OFFSET_MAX;
 use super::listing::Listing;
-use super::{EpochStart, Log, LogConfig, Opening, Repair, Writer, epochs};
+use super::side_files::SideFiles;
+use super::{EpochStart, LogConfig, Opening, Repair, epochs};
 use crate::disk::Disk;
-use crate::error::{Context, StorageError};
-use crate::segment::scan::{BatchCheck, find_whole_batch};
-use crate::segment::{ListedSegment, Segment, SegmentEnd, batch_size};
+use crate::error::StorageError;
+use crate::segment::scan::{BatchCheck, Checked, find_whole_batch};
+use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd, segment_path};
+use crate::transactions::ends_transaction;
 
-pub(super) fn open(
-    disk: Arc<dyn Disk>,
-    folder: &Path,
-    config: LogConfig,
-    opening: Opening,
-) -> Result<Log, StorageError> {
-    disk.create_dir_all(folder).context("make", folder)?;
-    let listing = Listing::of(&*disk, folder)?;
-    let known_epochs = epochs::load(&*disk, folder)?;
-    let mut recovery = Recovery {
-        disk: &*disk,
-        folder,
-        opening,
-        epochs: known_epochs.clone().unwrap_or_default(),
-        segments: Vec::new(),
-        repair: None,
-        scanned_bytes: 0,
-        first_marker: None,
-        writer: Writer::new(config, opening.now),
-    };
-    recovery.load(&listing)?;
-    let (start_offset, end) = recovery.range();
-    // A crash may take the note of a new start away, and not that its epochs were forgotten.
-    let covers = |first: &EpochStart| first.start_offset <= start_offset;
-    if known_epochs.is_none() || start_offset < end && !recovery.epochs.first().is_some_and(covers) {
-        recovery.collect_epochs()?;
-    }
-    recovery.epochs.retain(|start| start.start_offset < end);
-    let Recovery { epochs, segments, repair, scanned_bytes, first_marker, mut writer, .. } = recovery;
-    writer.is_unused = start_offset == end;
-    if known_epochs.as_deref().unwrap_or_default() != epochs {
-        epochs::save(&*disk, folder, &epochs, false)?;
-    }
-    let recovery_point =
-        if opening.clean { end } else { opening.recovery_point.unwrap_or(Offset(0)).min(end) };
-    let epochs_synced = u64::from(epochs.is_empty() || opening.clean && known_epochs.is_some());
-    let log = Log {
-        disk,
-        folder: folder.to_owned(),
-        segments: ArcSwap::from_pointee(segments),
-        start_offset: AtomicI64::new(start_offset.0),
-        durable_end: AtomicI64::new(recovery_point.0),
-        recovery_point: AtomicI64::new(recovery_point.0),
-        truncations: AtomicU64::new(0),
-        epochs: ArcSwap::from_pointee(epochs),
-        names_changed: AtomicU64::new(1),
-        names_synced: AtomicU64::new(u64::from(opening.clean && !listing.segments.is_empty())),
-        epochs_changed: AtomicU64::new(1),
-        epochs_synced: AtomicU64::new(epochs_synced),
-        snapshots: Mutex::new(Some(listing.snapshots)),
-        has_aborted: Mutex::default(),
-        scanned_bytes,
-        repair,
-        condemned: Mutex::default(),
-        has_failed: Mutex::default(),
-        is_retired: AtomicBool::new(false),
-        writer: Mutex::new(writer),
-    };
-    first_marker.map_or(Ok(()), |marker| log.forget_markers(marker))?;
-    Ok(log)
-}
-
-struct Recovery<'a> {
+pub(super) struct Recovery<'a> {
     disk: &'a dyn Disk,
     folder: &'a Path,
+    config: LogConfig,
     opening: Opening,
-    epochs: Vec<EpochStart>,
-    segments: Vec<Arc<Segment>>,
-    repair: Option<Repair>,
-    scanned_bytes: u64,
-    /// Of a transaction, beyond the recovery point.
-    first_marker: Option<Offset>,
-    writer: Writer,
+    pub(super) epochs: Vec<EpochStart>,
+    pub(super) segments: Vec<Arc<Segment>>,
+    pub(super) repair: Option<Repair>,
+    pub(super) scanned_bytes: u64,
+    pub(super) has_scanned_marker: bool,
+    /// The state of the last segment, if it was read.
+    pub(super) indexer: Option<Indexer>,
 }
 
-impl Recovery<'_> {
-    fn load(&mut self, listing: &Listing) -> Result<(), StorageError> {
-        let mut is_whole = true;
-        let mut checked_end = None;
+impl<'a> Recovery<'a> {
+    pub(super) fn new(
+        disk: &'a dyn Disk,
+        folder: &'a Path,
+        config: LogConfig,
+        opening: Opening,
+        epochs: Vec<EpochStart>,
+    ) -> Self {
+        let (segments, repair, indexer) = (Vec::new(), None, None);
+        Self {
+            disk,
+            folder,
+            config,
+            opening,
+            epochs,
+            segments,
+            repair,
+            scanned_bytes: 0,
+            has_scanned_marker: false,
+            indexer,
+        }
+    }
+
+    pub(super) fn load(&mut self, listing: &Listing) -> Result<(), StorageError> {
         for (index, listed) in listing.segments.iter().enumerate() {
-            let next = listing.segments.get(index + 1).map(|next| next.base_offset);
-            let segment = Segment::listed(self.disk, self.folder, listed)?;
-            let base = listed.base_offset;
-            let follows = |end: Offset| end == base || end < base && self.opening.may_have_gaps;
-            // A gap after a checked segment means that its last batches were lost without a trace.
-            if !is_whole || !checked_end.is_none_or(follows) {
-                is_whole = false;
-                if self.opening.one_unsynced_batch && listed.log_bytes > 0 {
-                    let reason = "does not follow the segment before it, whose end is damaged or missing";
-                    return Err(StorageError::corrupt(&segment.path, 0, reason));
-                }
-                segment.remove(self.disk)?;
+            let later = &listing.segments[index + 1..];
+            let next = later.first().map(|next| next.base_offset);
+            let segment = Arc::new(Segment::listed(self.disk, self.folder, listed)?);
+            if listed.base_offset >= OFFSET_MAX {
+                return Err(StorageError::corrupt(&segment.path, 0, "base offset is out of range"));
+            }
+            self.segments.push(segment.clone());
+            if !self.must_check(listed, next) && self.trust(&segment, listed, next, listing)? {
                 continue;
             }
-            checked_end = None;
-            self.writer.begin(self.opening.now);
-            if self.must_check(listed, next) {
-                is_whole = self.check(&segment, next.is_some())?;
-                // No crash took anything from a durable segment, whose index alone was lost.
-                let may_have_lost = !self.is_durable(next) || self.opening.one_unsynced_batch;
-                checked_end = may_have_lost.then(|| segment.end().offset);
-            } else {
-                self.trust(&segment, listed, (next, &listing.snapshots))?;
+            let damage =
+                self.check(&segment, next)?.or_else(|| self.damage_before(next, segment.end().offset));
+            if let Some(reason) = damage {
+                return self.truncate(&segment, later, reason);
             }
-            self.segments.push(Arc::new(segment));
         }
         if self.segments.is_empty() {
-            let base = self.opening.start_offset.unwrap_or(Offset(0));
-            let segment = Segment::make(self.disk, self.folder, base)?;
+            let base_offset =
+                self.opening.start_offset.filter(|start| (Offset::ZERO..OFFSET_MAX).contains(start));
+            let segment = Segment::create(self.disk, self.folder, base_offset.unwrap_or(Offset::ZERO), None)?;
             self.segments.push(Arc::new(segment));
+            self.indexer = Some(Indexer::default());
         }
         Ok(())
     }
 
     /// The log start and the log end.
-    fn range(&self) -> (Offset, Offset) {
+    pub(super) fn range(&self) -> (Offset, Offset) {
         let end = self.segments.last().map_or(Offset(0), |segment| segment.end().offset);
         let first = self.segments.first().map_or(Offset(0), |segment| segment.base_offset);
         (self.opening.start_offset.unwrap_or(first).max(first).min(end), end)
     }
 
-    /// Whether nothing of the segment before `next` was unsynced.
+    pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
+        self.epochs.clear();
+        for segment in &self.segments {
+            for found in segment.walk(0, segment.end().position).far() {
+                let (_, header) = found?;
+                epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the whole segment before `next` was synced.
     fn is_durable(&self, next: Option<Offset>) -> bool {
-        let recovery_point = self.opening.recovery_point.unwrap_or(Offset(0));
-        self.opening.clean || next.is_some_and(|next| next <= recovery_point)
+        self.opening.clean
+            || next.is_some_and(|next| next <= self.opening.recovery_point.unwrap_or(Offset(0)))
     }
 
     fn must_check(&self, listed: &ListedSegment, next: Option<Offset>) -> bool {
         // A finished segment has an entry in its time index, or lost it.
-        let is_indexed =
-            listed.index_bytes.is_some() && listed.time_index_bytes.is_some_and(|bytes| bytes > 0);
-        !self.is_durable(next) || listed.log_bytes > 0 && next.is_some() && !is_indexed
+        let lacks_index =
+            listed.index_bytes.is_none() || listed.time_index_bytes.is_none_or(|bytes| bytes == 0);
+        !self.is_durable(next) || listed.log_bytes > 0 && lacks_index && next.is_some()
     }
 
-    /// Takes a segment as it is: it ends where the next one begins, or where the last stop said.
+    /// Takes the end of a segment from its successor or from the last shutdown. Returns false if it must be checked.
     fn trust(
         &mut self,
         segment: &Segment,
         listed: &ListedSegment,
-        (next, snapshots): (Option<Offset>, &[Offset]),
-    ) -> Result<(), StorageError> {
-        let size = listed.log_bytes;
-        let position = u32::try_from(size)
-            .map_err(|_| StorageError::corrupt(&segment.path, size, "segment is too large"))?;
+        next: Option<Offset>,
+        listing: &Listing,
+    ) -> Result<bool, StorageError> {
+        let position = size_of(segment, listed.log_bytes)?;
         segment.set_checkpointed(position);
-        let stopped_at = self.opening.recovery_point.filter(|end| {
-            *end > segment.base_offset && snapshots.contains(end) && listed.time_index_bytes > Some(0)
-        });
-        match next.or(stopped_at) {
-            Some(offset) if position > 0 || next.is_some() => {
-                segment.leave_max_timestamp();
-                segment.set_end(SegmentEnd { position, offset });
-                self.writer.is_resumed = false;
-                Ok(())
+        let is_confirmed = |end: &Offset| {
+            (1..=i64::from(u32::MAX)).contains(&end.0.saturating_sub(segment.base_offset.0))
+                && position > 0
+                && listed.time_index_bytes > Some(0)
+                && listing.snapshots.contains(end)
+                && self.opening.size_bytes == Some(listing.segments.iter().map(|it| it.log_bytes).sum())
+        };
+        if let Some(offset) = next.or_else(|| self.opening.recovery_point.filter(is_confirmed)) {
+            segment.leave_max_timestamp();
+            segment.set_end(SegmentEnd { position, offset });
+            self.indexer = None;
+            return Ok(true);
+        }
+        if position > 0 && listed.time_index_bytes.is_none() {
+            return Ok(false);
+        }
+        match Indexer::at_end(segment, position) {
+            Ok((indexer, end)) if is_in_range(segment, end.offset) => {
+                segment.set_end(end);
+                self.indexer = Some(indexer);
+                Ok(true)
             }
-            _ => match self.writer.resume(segment, position) {
-                Err(StorageError::Corrupt { .. }) => {
-                    self.writer.begin(self.opening.now);
-                    self.check(segment, false).map(|_| ())
-                }
-                resumed => resumed,
-            },
+            Ok(_) | Err(StorageError::Corrupt { .. }) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
-    /// Reads what may not be durable of the segment, or all of it, and cuts it before the first damage. True when there
-    /// was none.
-    fn check(&mut self, segment: &Segment, is_finished: bool) -> Result<bool, StorageError> {
-        let size = segment.file_size()?;
-        let from = self.sound_until(segment, size)?;
-        let mut batches = BatchCheck::new(segment, from);
-        let mut end = self.scan(segment, from, &mut batches)?;
-        if from > 0 && end.position == from {
-            // What the index vouches for is damaged: everything before it is to be looked at.
-            self.writer.begin(self.opening.now);
-            segment.offsets.truncate(|_| false)?;
-            segment.times.truncate(|_| false)?;
-            batches = BatchCheck::new(segment, 0);
-            end = self.scan(segment, 0, &mut batches)?;
+    /// Reads the part of the segment that may not be durable, and indexes it up to the first damage, which it returns.
+    fn check(&mut self, segment: &Segment, next: Option<Offset>) -> Result<Option<String>, StorageError> {
+        let size = size_of(segment, segment.file_size()?)?;
+        let (mut from, mut indexer) = self.last_indexed_batch(segment, size)?.unwrap_or_default();
+        let mut damage = self.scan(segment, from, &mut indexer)?;
+        if from > 0 && segment.end().position == from {
+            // The indexed batch is damaged, so the end offset is known only from the batches before it.
+            clear_indexes(segment)?;
+            (from, indexer) = (0, Indexer::default());
+            damage = self.scan(segment, from, &mut indexer)?;
         }
-        self.scanned_bytes += u64::from(end.position.saturating_sub(from));
-        segment.set_end(end);
-        segment.set_max_timestamp(self.writer.max_timestamp.0);
-        let reason = batches
-            .damage()
-            .map_or("batch does not follow the one before".to_owned(), |damage| damage.to_string());
-        let position = u64::from(end.position);
-        let is_whole = size == position;
-        let is_indexed = segment.offsets.len() > 0;
-        if is_finished || !is_whole || is_indexed {
-            self.writer.seal(segment)?;
+        self.scanned_bytes += u64::from(segment.end().position - from);
+        if next.is_some() || damage.is_some() {
+            indexer.index_time(segment);
         }
-        if is_indexed && self.opening.recovery_point.is_some_and(|point| point > segment.base_offset) {
-            // Below the recovery point indexes are durable, whether they were before or not.
+        self.indexer = Some(indexer);
+        let is_rebuilt = from == 0 && segment.offsets.len() > 0;
+        if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.opening.recovery_point {
+            // The next recovery trusts the entries below the recovery point.
             segment.offsets.sync()?;
             segment.times.sync()?;
         }
-        if is_whole {
-            return Ok(true);
-        }
-        self.refuse_damage(segment, position, &reason)?;
-        self.repair = Some(Repair { path: segment.path.clone(), position, bytes: size - position, reason });
-        segment.cut_to_end()?;
-        // Were the cut lost in the next crash, old batches could seem to follow new ones.
-        segment.sync()?;
-        Ok(false)
+        Ok(damage)
     }
 
-    /// Takes in the batches from position `from` on, up to the first that is not whole or does not follow; yields the
-    /// end of the last.
+    /// Indexes the batches from position `from` on and sets the end of the segment. Returns the damage that ends the scan.
     fn scan(
         &mut self,
         segment: &Segment,
         from: u32,
-        batches: &mut BatchCheck<'_>,
-    ) -> Result<SegmentEnd, StorageError> {
+        indexer: &mut Indexer,
+    ) -> Result<Option<String>, StorageError> {
         segment.set_checkpointed(from);
+        segment.set_max_timestamp(milena_protocol::Timestamp::NONE);
         let mut end = SegmentEnd { position: from, offset: segment.base_offset };
-        for found in batches {
-            let (position, batch) = found?;
-            let header = batch.header();
-            let next = position + batch.size_bytes() as u64;
-            let is_first = from > 0 && position == u64::from(from);
-            let is_next = is_first || header.base_offset == end.offset || !self.opening.one_unsynced_batch;
-            let follows = header.base_offset >= end.offset && is_next && header.last_offset_delta >= 0;
-            let Some(next) = u32::try_from(next).ok().filter(|_| follows) else { break };
-            let place = (end.position, batch_size(header));
-            self.writer.see(segment, (header.max_timestamp, header.last_offset()), place);
-            self.begin_epoch(header.leader_epoch, header.base_offset);
-            if header.attributes.is_control() {
-                self.first_marker.get_or_insert(header.base_offset);
+        segment.set_end(end);
+        let mut batches = BatchCheck::new(segment, from);
+        for checked in &mut batches {
+            let Checked { header, .. } = checked?;
+            let next_position = end.position + crate::segment::batch_size(&header);
+            let is_indexed = from > 0 && end.position == from;
+            if !is_indexed && !self.follows(segment, end.offset, &header, next_position)? {
+                return Ok(Some(format!(
+                    "batch has the base offset {} after offset {}",
+                    header.base_offset, end.offset
+                )));
             }
-            end = SegmentEnd { position: next, offset: header.next_offset() };
+            indexer.add(segment, end.position, &header, self.config.index_interval_bytes);
+            epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
+            self.has_scanned_marker |= ends_transaction(&header);
+            end = SegmentEnd { position: next_position, offset: header.next_offset() };
+            segment.set_end(end);
         }
-        Ok(end)
+        Ok(batches.damage().map(ToString::to_string))
     }
 
-    /// The position up to which the indexes vouch for the segment: that of the last entry below the recovery point.
-    /// Later entries are removed, all of them where the last one does not tell the truth.
-    fn sound_until(&mut self, segment: &Segment, size: u64) -> Result<u32, StorageError> {
-        let recovery_point = self.opening.recovery_point.unwrap_or(Offset(0));
-        let relative = u32::try_from(recovery_point - segment.base_offset).unwrap_or(0);
-        let entry = segment.offsets.keep_sound(|entry| entry.relative_offset < relative)?;
-        let time = segment.times.keep_sound(|entry| entry.relative_offset < relative)?;
-        let header = |position: u32| -> Result<Option<BatchHeader>, StorageError> {
-            let mut walk = segment.walk(position, u32::try_from(size).unwrap_or(u32::MAX));
-            match walk.next().transpose() {
-                Ok(found) => Ok(found.map(|(_, header)| header)),
-                Err(StorageError::Corrupt { .. }) => Ok(None),
-                Err(error) => Err(error),
-            }
-        };
-        if let (Some(entry), Some(time)) = (entry, time)
-            && header(entry.position)?.is_some_and(|header| {
-                header.last_offset() - segment.base_offset == entry.relative_offset.into()
-            })
-            && let Some(first) = header(0)?
+    /// Whether the offsets of a batch can follow `end`. No CRC covers the base offset. If the batch leaves a gap and overlaps
+    /// the next one, its base offset is the damage and the next batch is not.
+    fn follows(
+        &self,
+        segment: &Segment,
+        end: Offset,
+        header: &BatchHeader,
+        next_position: u32,
+    ) -> Result<bool, StorageError> {
+        if header.base_offset < end
+            || header.last_offset_delta < 0
+            || !is_in_range(segment, header.next_offset())
         {
-            let offset = segment.base_offset + i64::from(time.relative_offset);
-            self.writer.max_timestamp = (Timestamp(time.timestamp), offset);
-            self.writer.first_timestamp = Some(first.max_timestamp);
-            return Ok(entry.position);
+            return Ok(false);
         }
-        segment.offsets.truncate(|_| false)?;
-        segment.times.truncate(|_| false)?;
-        Ok(0)
+        if header.base_offset == end || self.opening.one_unsynced_batch {
+            return Ok(header.base_offset == end);
+        }
+        let next = header_at(segment, next_position, u32::MAX)?;
+        Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next.base_offset)))
     }
 
-    /// Fails where damage cannot be what a crash left of the last batch.
-    fn refuse_damage(&self, segment: &Segment, position: u64, reason: &str) -> Result<(), StorageError> {
-        let is_behind = self.opening.unsynced_from.is_some_and(|from| segment.end().offset >= from);
-        if !self.opening.one_unsynced_batch || is_behind {
+    /// The damage between a checked segment that ends at `end` and the one at `next`.
+    fn damage_before(&self, next: Option<Offset>, end: Offset) -> Option<String> {
+        // No crash took anything from a durable segment.
+        let may_have_lost = !self.is_durable(next) || self.opening.one_unsynced_batch;
+        let follows = |next: Offset| end == next || end < next && self.opening.may_have_gaps;
+        let next = next.filter(|next| may_have_lost && !follows(*next))?;
+        Some(format!("segment ends at offset {end}, and the next one begins at {next}"))
+    }
+
+    /// The position of the last indexed batch below the recovery point, and the indexing state there. Removes the later
+    /// entries, or all entries if that one does not match its batch.
+    fn last_indexed_batch(
+        &self,
+        segment: &Segment,
+        size: u32,
+    ) -> Result<Option<(u32, Indexer)>, StorageError> {
+        let durable =
+            self.opening.recovery_point.map_or(0, |point| point.0.saturating_sub(segment.base_offset.0));
+        let entry = segment.offsets.keep_sound(|entry| i64::from(entry.relative_offset) < durable)?;
+        let time = segment.times.keep_sound(|entry| i64::from(entry.relative_offset) < durable)?;
+        if let (Some(entry), Some(_)) = (entry, time)
+            && let Some(header) = header_at(segment, entry.position, size)?
+            && header.last_offset() == segment.base_offset + i64::from(entry.relative_offset)
+            && header_at(segment, 0, size)?.is_some()
+        {
+            return Ok(Some((entry.position, Indexer::at_last_entry(segment, size)?)));
+        }
+        clear_indexes(segment).map(|()| None)
+    }
+
+    /// Ends the log with the checked part of `segment`. The later segments go first, so a crash leaves no hole.
+    fn truncate(
+        &mut self,
+        segment: &Segment,
+        later: &[ListedSegment],
+        reason: String,
+    ) -> Result<(), StorageError> {
+        let position = u64::from(segment.end().position);
+        self.reject_damage_of_synced_batches(segment, later, &reason)?;
+        let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
+        let mut side_files = SideFiles::new(self.disk, self.folder, self.opening.now);
+        later.iter().rev().try_for_each(|listed| side_files.take_segment(listed))?;
+        side_files.copy_tail(segment)?;
+        let side_files = side_files.finish()?;
+        segment.cut_to_end()?;
+        // If the next crash lost the truncation, old batches could seem to follow new ones.
+        segment.sync()?;
+        self.repair = Some(Repair { path: segment.path.clone(), position, bytes, reason, side_files });
+        Ok(())
+    }
+
+    /// With [`Opening::one_unsynced_batch`], fails unless the damage can be a partial write of the last batch.
+    fn reject_damage_of_synced_batches(
+        &self,
+        segment: &Segment,
+        later: &[ListedSegment],
+        reason: &str,
+    ) -> Result<(), StorageError> {
+        if !self.opening.one_unsynced_batch {
             return Ok(());
         }
-        match find_whole_batch(segment, position)? {
-            None => Ok(()),
-            Some(found) => {
-                let reason = format!("{reason}; a whole batch follows at byte {found}");
-                Err(StorageError::corrupt(&segment.path, position, reason))
-            }
+        let SegmentEnd { position, offset } = segment.end();
+        if self.opening.unsynced_from.is_none_or(|from| offset < from)
+            && let Some(found) = find_whole_batch(segment, position.into())?
+        {
+            let reason = format!("{reason}; a whole batch follows at byte {found}");
+            return Err(StorageError::corrupt(&segment.path, position.into(), reason));
         }
-    }
-
-    fn begin_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
-        if self.epochs.last().is_none_or(|last| last.epoch < epoch) && epoch.0 >= 0 {
-            self.epochs.push(EpochStart { epoch, start_offset });
-        }
-    }
-
-    fn collect_epochs(&mut self) -> Result<(), StorageError> {
-        self.epochs.clear();
-        for segment in self.segments.clone() {
-            for found in segment.walk(0, segment.end().position) {
-                let (_, header) = found?;
-                self.begin_epoch(header.leader_epoch, header.base_offset);
-            }
-        }
-        Ok(())
+        let Some(next) = later.iter().find(|listed| listed.log_bytes > 0) else { return Ok(()) };
+        let reason = "does not follow the segment before it, whose end is damaged or missing";
+        Err(StorageError::corrupt(&segment_path(self.folder, next.base_offset, "log"), 0, reason))
     }
 }
 
-impl Writer {
-    fn new(config: LogConfig, now: Timestamp) -> Self {
-        Self {
-            config,
-            is_unused: false,
-            is_resumed: true,
-            unindexed_bytes: 0,
-            max_timestamp: (Timestamp(-1), Offset(-1)),
-            first_timestamp: None,
-            opened: now,
-            half_made: None,
-            emptied: None,
-        }
-    }
+fn size_of(segment: &Segment, bytes: u64) -> Result<u32, StorageError> {
+    u32::try_from(bytes).map_err(|_| StorageError::corrupt(&segment.path, bytes, "segment is too large"))
+}
 
-    /// Looks at the end of the active segment, where that was put off at the start.
-    pub(super) fn resume_once(&mut self, active: &Segment) -> Result<(), StorageError> {
-        if self.is_resumed {
-            return Ok(());
-        }
-        let end = active.end();
-        self.begin(self.opened);
-        let found = self.resume(active, end.position).map(|()| active.end());
-        self.is_resumed = found.as_ref().is_ok_and(|found| *found == end);
-        if !self.is_resumed {
-            active.set_end(end);
-        }
-        match found {
-            Ok(found) if found != end => {
-                let reason = format!("it ends at offset {}, not at {}", found.offset, end.offset);
-                Err(StorageError::corrupt(&active.path, end.position.into(), reason))
-            }
-            found => found.map(drop),
-        }
-    }
+/// Whether a segment can end at `offset`.
+fn is_in_range(segment: &Segment, offset: Offset) -> bool {
+    (segment.base_offset..=segment.base_offset + i64::from(u32::MAX)).contains(&offset)
+}
 
-    /// Goes on with a segment that holds whole batches up to `position`: finds its end from the last index entry.
-    pub(super) fn resume(&mut self, segment: &Segment, position: u32) -> Result<(), StorageError> {
-        let mut end = SegmentEnd { position: 0, offset: segment.base_offset };
-        self.first_timestamp =
-            segment.walk(0, position).next().transpose()?.map(|(_, header)| header.max_timestamp);
-        if let Some(entry) = segment.times.last()? {
-            let offset = segment.base_offset + i64::from(entry.relative_offset);
-            self.max_timestamp = (Timestamp(entry.timestamp), offset);
-        }
-        let indexed = segment.offsets.last()?.map_or(0, |entry| entry.position);
-        if indexed > position {
-            return Err(StorageError::corrupt(&segment.path, position.into(), "indexed batch is missing"));
-        }
-        for found in segment.walk(indexed, position) {
-            let (at, header) = found?;
-            if header.max_timestamp > self.max_timestamp.0 {
-                self.max_timestamp = (header.max_timestamp, header.last_offset());
-            }
-            end =
-                SegmentEnd { position: at.saturating_add(batch_size(&header)), offset: header.next_offset() };
-        }
-        if end.position != position {
-            return Err(StorageError::corrupt(&segment.path, end.position.into(), "last batch is not whole"));
-        }
-        self.unindexed_bytes = position - indexed;
-        segment.set_end(end);
-        segment.set_max_timestamp(self.max_timestamp.0);
-        Ok(())
+fn header_at(segment: &Segment, position: u32, size: u32) -> Result<Option<BatchHeader>, StorageError> {
+    match segment.walk(position, size).next().transpose() {
+        Ok(found) => Ok(found.map(|(_, header)| header)),
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
+}
+
+fn clear_indexes(segment: &Segment) -> Result<(), StorageError> {
+    segment.offsets.truncate(|_| false)?;
+    segment.times.truncate(|_| false)
 }

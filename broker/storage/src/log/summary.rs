@@ -51,17 +51,4 @@ impl Log {
             largest: segment.largest_timestamp()?.unwrap_or(Timestamp(-1)),
         }))
     }
-
-    pub(crate) fn segment_base_of(&self, offset: Offset) -> Option<Offset> {
-        let segments = self.segments.load();
-        let count = segments.partition_point(|segment| segment.base_offset <= offset);
-        count.checked_sub(1).and_then(|index| segments.get(index)).map(|segment| segment.base_offset)
-    }
-
-    /// Bases of the segment that holds `offset` and of those after it.
-    pub(crate) fn segment_bases_from(&self, offset: Offset) -> Vec<Offset> {
-        let from = self.segment_base_of(offset).unwrap_or(Offset(0));
-        let segments = self.segments.load();
-        segments.iter().map(|segment| segment.base_offset).filter(|base| *base >= from).collect()
-    }
 }

@@ -62,6 +62,12 @@ fn mk_filled(disk: &MemDisk, appends: i64) -> Log {
     log
 }
 
+/// Applies retention as a partition does.
+fn expire(log: &Log, now: i64, retention: Retention) -> Result<usize, StorageError> {
+    let rolled = log.roll_if_expired(Timestamp(now), retention, log.end_offset(), &());
+    rolled.and(log.delete_old(Timestamp(now), retention, log.end_offset()))
+}
+
 fn to_end() -> ReadLimits {
     ReadLimits { end_offset: Offset(i64::MAX), bytes_max: usize::MAX >> 1, at_least_one: true }
 }
@@ -178,10 +184,10 @@ fn refused_append_changes_nothing() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 20);
     let (end, size) = (log.end_offset(), log.size_bytes());
-    disk.fail_after(0);
+    disk.refuse(Call::Write, Some(NOSPC));
     assert!(append(&log, 3, 7).is_err());
     assert_eq!((log.end_offset(), log.size_bytes(), log.last_epoch()), (end, size, Some(LeaderEpoch(0))));
-    disk.fail_after(u64::MAX >> 1);
+    disk.refuse(Call::Write, None);
     append(&log, 3, 0).unwrap();
     assert_holds_exactly(&log, 0);
 }
@@ -190,9 +196,9 @@ fn refused_append_changes_nothing() {
 fn refused_append_leaves_nothing_in_a_finished_segment() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 10);
-    disk.fail_after(0);
+    disk.refuse(Call::Write, Some(NOSPC));
     append(&log, 20, 0).unwrap_err();
-    disk.fail_after(100_000);
+    disk.refuse(Call::Write, None);
     log.set_config(LogConfig { segment_bytes: 1, ..mk_config() });
     append(&log, 1, 0).unwrap();
     append(&log, 1, 0).unwrap();
@@ -232,7 +238,10 @@ fn after_a_sync_that_failed_nothing_becomes_durable() {
         sync(&log).unwrap_err();
         disk.refuse(Call::Sync, None);
         for again in [Log::flush, Log::checkpoint, Log::close] {
-            assert!(again(&log).unwrap_err().is_sync(), "the kernel reports a failed write once");
+            assert!(
+                matches!(again(&log), Err(StorageError::Closed { .. })),
+                "the kernel reports a failed write once"
+            );
         }
         assert_eq!(log.durable_end(), durable);
     }
@@ -245,7 +254,7 @@ fn roll_that_failed_at_any_step_hides_nothing_of_what_is_appended_later() {
         |log| log.begin_segment(Timestamp(START)).is_ok(),
         |log| {
             let all = Retention { age_ms_max: Some(0), bytes_max: None };
-            log.delete_old(Timestamp(START + 1_000), all, log.end_offset()).is_ok()
+            expire(log, START + 1_000, all).is_ok()
         },
     ];
     for (roll, preallocate) in rolls.into_iter().flat_map(|roll| [(roll, false), (roll, true)]) {
@@ -256,6 +265,8 @@ fn roll_that_failed_at_any_step_hides_nothing_of_what_is_appended_later() {
             disk.fail_after(step);
             let is_done = roll(&log);
             disk.fail_after(u64::MAX >> 1);
+            assert_eq!(log.is_closed(), !is_done);
+            let log = if is_done { log } else { open(&disk, Opening::default()) };
             let start = log.start_offset().0;
             append(&log, 2, 0).unwrap();
             append(&log, 3, 0).unwrap();
@@ -277,11 +288,11 @@ fn roll_that_failed_at_any_step_hides_nothing_of_what_is_appended_later() {
 fn flush_that_waited_for_one_that_failed_fails_too() {
     let log = mk_filled(&MemDisk::new(), 1);
     std::thread::scope(|scope| {
-        let mut has_failed = log.has_failed.lock().unwrap();
+        let syncs = log.lock_syncs();
         let second = scope.spawn(|| log.flush());
-        *has_failed = true;
-        drop(has_failed);
-        assert!(second.join().unwrap().unwrap_err().is_sync());
+        log.is_closed.store(true, Ordering::Release);
+        drop(syncs);
+        assert!(matches!(second.join().unwrap(), Err(StorageError::Closed { .. })));
     });
 }
 
@@ -367,20 +378,20 @@ fn epoch_ends_before_the_next_one_whenever_it_is_asked_for() {
 }
 
 #[test]
-fn truncation_that_finds_no_room_for_the_epochs_ends_when_it_is_tried_again() {
+fn truncation_that_fails_halfway_closes_the_log() {
     let disk = MemDisk::new();
     let log = open(&disk, Opening::default());
     append(&log, 4, 0).unwrap();
     append(&log, 2, 3).unwrap();
-    disk.refuse(Call::Rename, Some(28));
+    disk.refuse(Call::Rename, Some(NOSPC));
     assert!(log.truncate_to(Offset(4)).unwrap_err().is_full());
-    assert_eq!(log.end_offset(), Offset(4));
     disk.refuse(Call::Rename, None);
-    assert!(!log.truncate_to(Offset(4)).unwrap(), "the records are gone");
-    assert_eq!(log.last_epoch(), Some(LeaderEpoch(0)));
-    log.advance_start(Offset(4)).unwrap();
-    assert!(!log.truncate_to(Offset(4)).unwrap());
-    assert_eq!(log.last_epoch(), Some(LeaderEpoch(0)), "an empty log keeps its epoch");
+    assert!(matches!(append(&log, 1, 1), Err(StorageError::Closed { .. })));
+    assert!(matches!(log.read(Offset(0), to_end()), Err(StorageError::Closed { .. })));
+    let log = open(&disk, Opening::default());
+    assert_eq!((log.end_offset(), log.last_epoch()), (Offset(4), Some(LeaderEpoch(0))));
+    append(&log, 2, 1).unwrap();
+    assert_epochs_begin(&open(&disk, Opening::default()));
 }
 
 #[test]
@@ -425,10 +436,8 @@ fn nothing_is_appended_behind_files_that_are_gone() {
     disk.refuse(Call::Open, Some(24));
     assert!(log.truncate_fully(Offset(7)).is_err());
     disk.refuse(Call::Open, None);
-    assert!(matches!(append(2), Err(StorageError::OutOfRange { .. })), "there is no record before it");
-    assert_eq!((log.start_offset(), log.end_offset()), (Offset(7), Offset(7)));
-    append(7).unwrap();
-    assert_eq!(open().unwrap().end_offset(), Offset(9));
+    assert!(matches!(append(2), Err(StorageError::Closed { .. })), "there is no record before it");
+    assert_holds_exactly(&open().unwrap(), 0);
 }
 
 /// A log that is to go on at 7, where another one starts inside the batch from 4 to 10.
@@ -437,7 +446,7 @@ fn copy_from_inside_a_batch(disk: &MemDisk) -> Result<Log, StorageError> {
     log.truncate_fully(Offset(7))?;
     let (first, second) = (mk_batch(4, 6), mk_batch(10, 2));
     let placed = |batch, base| Placed { batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
-    log.append_copied(&[placed(&first, 4), placed(&second, 10)], Timestamp(START))?;
+    log.append_copied(&[placed(&first, 4), placed(&second, 10)], Timestamp(START), &mut ())?;
     Ok(log)
 }
 
@@ -448,7 +457,10 @@ fn copy_of_a_log_that_starts_inside_a_batch_holds_the_whole_batch_and_starts_the
     assert_holds_exactly(&log, 4);
     let again = mk_batch(11, 2);
     let placed = Placed { batch: &again, base_offset: Offset(11), leader_epoch: LeaderEpoch(0) };
-    assert!(log.append_copied(&[placed], Timestamp(START)).is_err(), "only an empty log begins anew");
+    assert!(
+        log.append_copied(&[placed], Timestamp(START), &mut ()).is_err(),
+        "only an empty log begins anew"
+    );
 }
 
 #[test]
@@ -493,7 +505,7 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
     let by_age = Retention { age_ms_max: Some(100), bytes_max: None };
     assert!(log.delete_old(Timestamp(START + 190), by_age, log.end_offset()).unwrap() > 0);
     assert_holds_exactly(&log, log.start_offset().0);
-    log.delete_old(Timestamp(START + 100_000), by_age, log.end_offset()).unwrap();
+    expire(&log, START + 100_000, by_age).unwrap();
     assert_eq!((log.start_offset(), log.end_offset(), log.size_bytes()), (Offset(199), Offset(199), 0));
     assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(199));
     append(&log, 1, 0).unwrap();
@@ -510,7 +522,7 @@ fn full_disk_gets_room_from_what_is_deleted() {
         },
         |log| {
             let all = Retention { age_ms_max: Some(0), bytes_max: None };
-            log.delete_old(Timestamp(START + 1_000), all, log.end_offset()).map(drop)
+            expire(log, START + 1_000, all).map(drop)
         },
         |log| log.advance_start(Offset(100)),
     ];
@@ -528,7 +540,7 @@ fn full_disk_gets_room_from_what_is_deleted() {
         for call in [Call::Write, Call::Open] {
             disk.refuse(call, Some(NOSPC));
         }
-        delete(&log).unwrap_err();
+        delete(&log).ok();
         assert!(logs() < before, "{} of {before}", logs());
         assert_eq!(logs(), log.segment_count());
         for call in [Call::Write, Call::Open] {
@@ -558,11 +570,11 @@ fn start_moves_up_inside_a_segment() {
 fn segment_rolls_with_age() {
     let config = LogConfig { segment_age_ms_max: 10, ..LogConfig::default() };
     let log = Log::open(Arc::new(MemDisk::new()), Path::new(FOLDER), config, Opening::default()).unwrap();
-    for (offset, rolled) in [(0, false), (10, false), (21, true), (25, false)] {
+    for (offset, segments) in [(0, 1), (10, 1), (21, 2), (25, 2)] {
         let batch = mk_batch(offset, 1);
         let placed = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
-        let appended = log.append(&[placed], Timestamp(START)).unwrap();
-        assert_eq!(appended.rolled_at, rolled.then_some(Offset(offset)));
+        log.append(&[placed], Timestamp(START)).unwrap();
+        assert_eq!(log.segment_count(), segments);
     }
 }
 
@@ -574,9 +586,10 @@ fn jitter_rolls_earlier_and_not_all_at_once() {
         let append = |offset: i64| {
             let batch = mk_batch(offset, 1);
             let placed = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
-            log.append(&[placed], Timestamp(START)).unwrap().rolled_at
+            log.append(&[placed], Timestamp(START)).unwrap();
+            log.segment_count() > 1
         };
-        (0..2_000).step_by(10).find(|offset| append(*offset).is_some()).unwrap()
+        (0..2_000).step_by(10).find(|offset| append(*offset)).unwrap()
     };
     let ages: Vec<i64> = (0..8).map(|index| rolls_at(&format!("/data/truck_gps-{index}"))).collect();
     assert!(ages.iter().all(|age| (600..=1_010).contains(age)), "{ages:?}");
@@ -627,7 +640,7 @@ fn records_without_timestamps_are_as_old_as_their_file() {
 }
 
 #[test]
-fn files_that_were_renamed_before_the_disk_refused_are_swept() {
+fn recovery_removes_the_files_of_a_deletion_that_failed() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     let renamed = || {
@@ -639,8 +652,9 @@ fn files_that_were_renamed_before_the_disk_refused_are_swept() {
     log.delete_old(Timestamp(START), by_size, log.end_offset()).unwrap_err();
     disk.fail_after(u64::MAX >> 1);
     assert!(renamed() > 0);
-    log.sweep(Timestamp(START)).unwrap();
-    log.sweep(Timestamp(START + 60_000)).unwrap();
+    assert!(log.is_closed());
+    let log = open(&disk, Opening::default());
+    assert_holds_exactly(&log, log.start_offset().0);
     assert_eq!(renamed(), 0);
 }
 
@@ -700,15 +714,20 @@ fn newest_whole_producer_snapshot_is_found() {
         coordinator_epoch: -1,
         transaction_start: Offset(-1),
     };
-    assert_eq!(log.producer_snapshot().unwrap(), None);
-    log.write_producer_snapshot(Offset(0), &[entry]).unwrap();
-    log.write_producer_snapshot(Offset(5), &[entry]).unwrap();
-    log.write_producer_snapshot(Offset(8), &[entry, entry]).unwrap();
-    log.write_producer_snapshot(Offset(900), &[]).unwrap();
-    assert_eq!(log.producer_snapshot().unwrap(), Some((Offset(8), vec![entry, entry])));
-    let path = Path::new(FOLDER).join("00000000000000000008.snapshot");
+    let replay = |log: &Log| {
+        let mut entries = Vec::new();
+        (log.replay(&mut entries).unwrap(), entries)
+    };
+    assert_eq!(replay(&log), (Offset(0), vec![]));
+    let (base, batch) = (log.end_offset(), mk_batch(0, 200));
+    let placed = Placed { batch: &batch, base_offset: base, leader_epoch: LeaderEpoch(0) };
+    log.append_with(&[placed], Timestamp(START), &mut vec![entry]).unwrap();
+    assert_eq!(replay(&log), (base, vec![entry]), "a roll writes one");
+    log.write_snapshot(&vec![entry, entry]).unwrap();
+    assert_eq!(replay(&log), (log.end_offset(), vec![entry, entry]));
+    let path = Path::new(FOLDER).join(format!("{:020}.snapshot", log.end_offset().0));
     disk.open(&path, Open::Existing).unwrap().write_all_at(&[b"x"], 20).unwrap();
-    assert_eq!(log.producer_snapshot().unwrap(), Some((Offset(0), vec![entry])), "5 is no segment's");
+    assert_eq!(replay(&log), (base, vec![entry]));
 }
 
 /// What a log promised before the disk stopped.
@@ -859,11 +878,11 @@ fn damage_below_the_recovery_point_is_not_hidden_by_it() {
 
 /// What a partition does to stop: a producer snapshot at the end, then the log.
 fn stop(log: &Log) -> Opening {
-    log.write_producer_snapshot(log.end_offset(), &[]).unwrap();
+    log.write_snapshot(&Vec::new()).unwrap();
     log.close().unwrap();
     let recovery_point = Some(log.recovery_point());
     assert_eq!(recovery_point, Some(log.end_offset()));
-    Opening { clean: true, recovery_point, ..Opening::default() }
+    Opening { clean: true, recovery_point, size_bytes: Some(log.size_bytes()), ..Opening::default() }
 }
 
 #[test]
@@ -912,7 +931,7 @@ fn lost_index_of_a_durable_segment_takes_nothing_behind_a_gap() {
 fn finished_logs_are_durable_after_one_sync_of_the_disk() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 60);
-    log.write_producer_snapshot(log.end_offset(), &[]).unwrap();
+    log.write_snapshot(&Vec::new()).unwrap();
     log.finish().unwrap();
     disk.sync_all(Path::new(FOLDER)).unwrap();
     log.finished();
@@ -928,7 +947,7 @@ fn finished_logs_are_durable_after_one_sync_of_the_disk() {
 }
 
 #[test]
-fn end_that_the_last_stop_did_not_leave_refuses_appends() {
+fn log_that_became_shorter_after_a_clean_shutdown_is_recovered() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 10);
     let opening = stop(&log);
@@ -936,10 +955,8 @@ fn end_that_the_last_stop_did_not_leave_refuses_appends() {
     let file = disk.open(&path, Open::Existing).unwrap();
     file.set_len(file.len().unwrap() - 1).unwrap();
     let opened = open(&disk, opening);
-    for _ in 0..2 {
-        assert!(matches!(append(&opened, 1, 0), Err(StorageError::Corrupt { .. })));
-        assert_eq!(opened.end_offset(), log.end_offset());
-    }
+    assert!(opened.end_offset() < log.end_offset() && opened.repair().is_some());
+    assert_holds_exactly(&opened, 0);
 }
 
 #[test]
@@ -1013,7 +1030,7 @@ fn damage_that_whole_batches_follow_is_refused_where_only_the_last_batch_can_be_
     };
     let strict = Opening { one_unsynced_batch: true, ..Opening::default() };
     let written = MemDisk::new();
-    mk_filled(&written, 30);
+    mk_filled(&written, 30).flush().unwrap();
     let first = segments(&written)[0].clone();
     assert!(segments(&written).len() > 1);
     let open_strict = |disk: &MemDisk| {

@@ -1,13 +1,15 @@
 //! Walks through the batches of a segment: headers alone for lookups, whole batches with their CRC for recovery.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use milena_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader, RecordBatch};
 
-use super::{Segment, batch_size};
+use super::{Segment, batch_size, legacy};
 use crate::error::StorageError;
 
 /// Bytes read at once while walking headers.
 const WALK_BYTES: usize = 4 * 1024;
+/// The same for a walk over many batches.
+const FAR_WALK_BYTES: usize = 64 * 1024;
 /// Bytes read at once while checking whole batches.
 const CHECK_BYTES: usize = 1024 * 1024;
 
@@ -18,11 +20,17 @@ pub(crate) struct HeaderWalk<'a> {
     end: u32,
     chunk: Vec<u8>,
     chunk_start: u32,
+    chunk_bytes: usize,
 }
 
 impl<'a> HeaderWalk<'a> {
     pub(super) fn new(segment: &'a Segment, position: u32, end: u32) -> Self {
-        Self { segment, position, end, chunk: Vec::new(), chunk_start: 0 }
+        Self { segment, position, end, chunk: Vec::new(), chunk_start: 0, chunk_bytes: WALK_BYTES }
+    }
+
+    /// Reads larger chunks.
+    pub(crate) fn far(self) -> Self {
+        Self { chunk_bytes: FAR_WALK_BYTES, ..self }
     }
 
     fn header(&mut self) -> Result<BatchHeader, StorageError> {
@@ -30,13 +38,14 @@ impl<'a> HeaderWalk<'a> {
         let cached = within.and_then(|at| self.chunk.get(at..at + BATCH_HEADER_BYTES)).is_some();
         if !cached {
             let left = (self.end - self.position) as usize;
-            self.chunk.resize(WALK_BYTES.min(left), 0);
+            self.chunk.resize(self.chunk_bytes.min(left), 0);
             let read = self.segment.read_at(&mut self.chunk, self.position.into())?;
             self.chunk.truncate(read);
             self.chunk_start = self.position;
         }
         let at = (self.position - self.chunk_start) as usize;
-        BatchHeader::parse(&self.chunk[at..])
+        let bytes = &self.chunk[at..];
+        if legacy::is_legacy(bytes) { legacy::parse_header(bytes) } else { BatchHeader::parse(bytes) }
             .map_err(|error| StorageError::corrupt(&self.segment.path, self.position.into(), error))
     }
 }
@@ -57,6 +66,14 @@ impl Iterator for HeaderWalk<'_> {
     }
 }
 
+/// A batch with a correct CRC.
+pub(crate) struct Checked {
+    pub(crate) position: u64,
+    pub(crate) header: BatchHeader,
+    /// `None` for an entry of the message formats 0 and 1.
+    pub(crate) batch: Option<RecordBatch>,
+}
+
 /// Reads whole batches off the file and checks each one's CRC. Ends before the first that is not whole.
 pub(crate) struct BatchCheck<'a> {
     segment: &'a Segment,
@@ -71,8 +88,8 @@ impl<'a> BatchCheck<'a> {
     }
 
     /// Why the walk ended before the end of the file.
-    pub(crate) fn damage(self) -> Option<BatchError> {
-        self.damage
+    pub(crate) fn damage(&self) -> Option<&BatchError> {
+        self.damage.as_ref()
     }
 
     fn read(&mut self, size: usize) -> Result<bool, StorageError> {
@@ -84,27 +101,39 @@ impl<'a> BatchCheck<'a> {
         Ok(grew)
     }
 
-    fn take(&mut self) -> Result<Option<Result<RecordBatch, BatchError>>, StorageError> {
+    fn take_from_chunk(&mut self) -> Result<Checked, BatchError> {
+        if legacy::is_legacy(&self.chunk) {
+            let header = legacy::check(&self.chunk)?;
+            self.chunk.advance(header.size_bytes());
+            return Ok(Checked { position: self.position, header, batch: None });
+        }
+        let batch = RecordBatch::take(&mut self.chunk)?;
+        batch.check_crc()?;
+        Ok(Checked { position: self.position, header: *batch.header(), batch: Some(batch) })
+    }
+
+    fn take(&mut self) -> Result<Option<Result<Checked, BatchError>>, StorageError> {
         loop {
-            match RecordBatch::take(&mut self.chunk) {
+            match self.take_from_chunk() {
                 Err(BatchError::Truncated { needed, .. }) => {
                     let left = self.segment.file_size()?.saturating_sub(self.position);
                     if left == 0 {
                         return Ok(None);
                     }
+                    // A damaged length must not reserve memory for the rest of the file.
                     let size = (needed as u64).max(CHECK_BYTES as u64).min(left);
-                    if !self.read(usize::try_from(size).unwrap_or(usize::MAX))? {
+                    if needed as u64 > left || !self.read(usize::try_from(size).unwrap_or(usize::MAX))? {
                         return Ok(Some(Err(BatchError::Truncated { needed, available: self.chunk.len() })));
                     }
                 }
-                result => return Ok(Some(result.and_then(|batch| batch.check_crc().map(|()| batch)))),
+                result => return Ok(Some(result)),
             }
         }
     }
 }
 
 impl Iterator for BatchCheck<'_> {
-    type Item = Result<(u64, RecordBatch), StorageError>;
+    type Item = Result<Checked, StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.damage.is_some() {
@@ -112,10 +141,9 @@ impl Iterator for BatchCheck<'_> {
         }
         match self.take() {
             Ok(None) => None,
-            Ok(Some(Ok(batch))) => {
-                let position = self.position;
-                self.position += batch.size_bytes() as u64;
-                Some(Ok((position, batch)))
+            Ok(Some(Ok(checked))) => {
+                self.position += checked.header.size_bytes() as u64;
+                Some(Ok(checked))
             }
             Ok(Some(Err(damage))) => {
                 self.damage = Some(damage);

@@ -241,8 +241,6 @@ fn markers_go_after_their_records_and_their_time() {
         last_offset: Offset(2),
         last_stable_offset: Offset(1),
     };
-    log.append_aborted(&aborted).unwrap();
-    log.append_aborted(&aborted).unwrap();
     assert_eq!(log.aborted_transactions(Offset(0), Offset(8)).unwrap(), [aborted]);
     let end = log.active_base_offset();
     let once = |now| clean(&log, Offset(0)..end, mk_rules(now)).unwrap();
@@ -267,11 +265,10 @@ fn records_without_a_key_are_dropped_and_small_segments_are_joined() {
         let mut builder = BatchBuilder::default();
         let key = key.map(|key: &[u8; 1]| &key[..]);
         builder.push(NewRecord { timestamp: Timestamp(5), key, value: Some(b"v"), headers: &[] });
+        log.write_snapshot(&Vec::new()).unwrap();
         append(&log, &builder.build(), 0).unwrap();
     }
     log.set_config(mk_config());
-    let snapshot = |offset| log.write_producer_snapshot(Offset(offset), &[]).unwrap();
-    (1..5).for_each(snapshot);
     assert_eq!(log.segment_count(), 5);
     clean(&log, Offset(0)..Offset(4), mk_rules(9)).unwrap();
     assert_eq!(log.segment_count(), 2);
@@ -281,7 +278,13 @@ fn records_without_a_key_are_dropped_and_small_segments_are_joined() {
     assert_eq!((log.start_offset(), log.end_offset()), (Offset(0), Offset(5)));
     let opened = open(&disk, Opening { may_have_gaps: true, ..Opening::default() });
     assert_eq!(batches_of(&opened), batches);
-    assert_eq!(opened.producer_snapshot().unwrap(), Some((Offset(4), vec![])), "of segments that are there");
+    assert_eq!(opened.replay(&mut ()).unwrap(), Offset(4));
+    let names = milena_storage::Disk::list(&disk, Path::new(support::FOLDER)).unwrap();
+    assert_eq!(
+        names.iter().filter(|entry| entry.name.ends_with(".snapshot")).count(),
+        1,
+        "none in the cleaned part"
+    );
 }
 
 #[test]
@@ -297,7 +300,7 @@ fn cleaning_that_is_stopped_or_overtaken_changes_nothing() {
     let mut cleaned = log.begin_cleaned(&group).unwrap();
     cleaning.fill(&group, &mut cleaned, &mut |_| true).unwrap();
     log.truncate_to(Offset(0)).unwrap();
-    assert!(!log.swap(&cleaned).unwrap());
+    assert!(!log.swap(cleaned).unwrap());
     assert_eq!(batches_of(&log), []);
     append(&log, &before[0], 0).unwrap();
     assert_eq!(log.end_offset(), Offset(1));

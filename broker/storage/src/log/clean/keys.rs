@@ -3,6 +3,8 @@
 //! Keys are not kept, only 128 bits of a hash that is keyed anew for every table. Two keys that collide would cost the
 //! older one its record; with a hundred million keys that happens once in 10^22 cleanings, and nobody can choose keys
 //! that collide.
+//!
+//! The table grows with the number of keys. While it grows, the previous one takes another eighth of its size.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -11,6 +13,11 @@ use milena_protocol::Offset;
 /// Bytes of an entry: 16 of the hash, 8 of the offset.
 const ENTRY_BYTES: u64 = 24;
 
+/// A table with more entries at its limit begins smaller.
+const FIRST_ENTRIES_MAX: usize = 1 << 15;
+/// The ratio of two successive sizes.
+const GROWTH: usize = 8;
+
 /// The last offset of each key.
 #[derive(Debug)]
 pub(super) struct KeyTable {
@@ -18,7 +25,9 @@ pub(super) struct KeyTable {
     /// Hash of the key, and its offset plus one; zero is an empty entry, which the allocator provides for free.
     entries: Vec<([u64; 2], u64)>,
     len: usize,
-    len_max: usize,
+    /// The number of entries at the limit.
+    entries_max: usize,
+    load_factor: f64,
 }
 
 impl KeyTable {
@@ -28,32 +37,49 @@ impl KeyTable {
         let wanted = records as f64 / load_factor;
         let count = (bytes_max / ENTRY_BYTES).min(wanted as u64 + 2).max(2);
         let count = usize::try_from(count).unwrap_or(usize::MAX / ENTRY_BYTES as usize);
-        let len_max = ((count as f64 * load_factor) as usize).clamp(1, count - 1);
-        Self {
-            hashers: [RandomState::new(), RandomState::new()],
-            entries: vec![([0; 2], 0); count],
-            len: 0,
-            len_max,
-        }
+        let first = sizes(count).find(|size| *size <= FIRST_ENTRIES_MAX).unwrap_or(count);
+        let hashers = [RandomState::new(), RandomState::new()];
+        Self { hashers, entries: vec![([0; 2], 0); first], len: 0, entries_max: count, load_factor }
     }
 
     /// Notes that `key` is at `offset`, which is higher than any before. False where there is no room.
     pub(super) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
-        let (index, hash) = self.find(key);
-        let Some(entry) = self.entries.get_mut(index) else { return false };
-        if entry.1 == 0 {
-            if self.len >= self.len_max {
-                return false;
+        let hash = self.hash(key);
+        let mut index = self.find(hash);
+        if self.entries[index].1 == 0 {
+            if self.is_full() {
+                if !self.grow() {
+                    return false;
+                }
+                index = self.find(hash);
             }
             self.len += 1;
         }
-        *entry = (hash, offset.0.cast_unsigned() + 1);
+        self.entries[index] = (hash, offset.0.cast_unsigned() + 1);
+        true
+    }
+
+    fn is_full(&self) -> bool {
+        let count = self.entries.len();
+        self.len >= ((count as f64 * self.load_factor) as usize).clamp(1, count - 1)
+    }
+
+    /// Returns false at the limit.
+    fn grow(&mut self) -> bool {
+        let larger = sizes(self.entries_max).take_while(|size| *size > self.entries.len()).last();
+        let Some(count) = larger else { return false };
+        for entry in std::mem::replace(&mut self.entries, vec![([0; 2], 0); count]) {
+            if entry.1 != 0 {
+                let index = self.find(entry.0);
+                self.entries[index] = entry;
+            }
+        }
         true
     }
 
     /// The last offset of `key`.
     pub(super) fn get(&self, key: &[u8]) -> Option<Offset> {
-        let (index, _) = self.find(key);
+        let index = self.find(self.hash(key));
         self.entries.get(index).filter(|entry| entry.1 != 0).map(|entry| Offset((entry.1 - 1).cast_signed()))
     }
 
@@ -62,9 +88,12 @@ impl KeyTable {
         self.len
     }
 
-    /// The entry of `key`, or the one it would take. There is always an empty one to end at.
-    fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
-        let hash = [self.hashers[0].hash_one(key), self.hashers[1].hash_one(key)];
+    fn hash(&self, key: &[u8]) -> [u64; 2] {
+        [self.hashers[0].hash_one(key), self.hashers[1].hash_one(key)]
+    }
+
+    /// The entry of a key, or the one it would take. There is always an empty one to end at.
+    fn find(&self, hash: [u64; 2]) -> usize {
         let mut index = (hash[0] % self.entries.len() as u64) as usize;
         while let Some((found, offset)) = self.entries.get(index)
             && *offset != 0
@@ -72,8 +101,13 @@ impl KeyTable {
         {
             index = (index + 1) % self.entries.len();
         }
-        (index, hash)
+        index
     }
+}
+
+/// The sizes of a table with the limit `entries_max`, the largest first.
+fn sizes(entries_max: usize) -> impl Iterator<Item = usize> {
+    std::iter::successors(Some(entries_max), |size| Some(size / GROWTH).filter(|size| *size >= 2))
 }
 
 #[cfg(test)]
@@ -91,6 +125,15 @@ mod tests {
             assert_eq!(table.get(&key.to_be_bytes()), Some(Offset(2_000 + key)));
         }
         assert_eq!(table.get(b"unknown"), None);
+    }
+
+    #[test]
+    fn table_grows_with_its_keys() {
+        let mut table = KeyTable::new(10_000_000, 128 << 20, 0.9);
+        assert!(table.entries.len() <= FIRST_ENTRIES_MAX);
+        assert!((0..40_000_i64).all(|key| table.put(&key.to_be_bytes(), Offset(key))));
+        assert!((0..40_000_i64).all(|key| table.get(&key.to_be_bytes()) == Some(Offset(key))));
+        assert!(table.entries.len() <= 40_000 * GROWTH);
     }
 
     #[test]

@@ -16,11 +16,13 @@ use std::sync::atomic::Ordering;
 use milena_protocol::Offset;
 use milena_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
 
-use super::output::{CLEANED, Cleaned, cleaned_path};
-use crate::disk::{DirEntry, Disk, Open};
+use super::Group;
+use super::output::{CLEANED, Cleaned};
+use crate::aborted;
+use crate::disk::{DirEntry, Disk, Open, remove_if_there};
 use crate::error::{Context, StorageError};
 use crate::log::Log;
-use crate::segment::{EXTENSIONS, Segment, SegmentEnd, offset_of_name, segment_path};
+use crate::segment::{EXTENSIONS, Segment, offset_of_name, segment_path};
 
 /// Ending of the names of a segment that is to take the place of others.
 const SWAP: &str = "swap";
@@ -30,67 +32,51 @@ const LEFTOVERS: [&str; 4] = [".tmp", ".deleted", ".cleaned", ".swap"];
 pub(in crate::log) const DELETED: &str = "deleted";
 
 impl Log {
-    /// Puts `cleaned`, once its indexes are written, in the place of its group. False where the group is no longer part
-    /// of the log; nothing changes then.
+    /// Puts `cleaned` in the place of its group. Returns false and discards it if the log was truncated, or the group
+    /// deleted, since the cleaning began.
     ///
     /// # Errors
-    /// Of the disk. The log goes on with the old segments until it is opened again, and must not be cleaned before,
-    /// whatever the error: the `.cleaned` files of another try would undo a swap that the next start can complete.
-    pub fn swap(&self, cleaned: &Cleaned) -> Result<bool, StorageError> {
-        let extensions = cleaned.extensions();
+    /// Disk errors. If the swap is not complete, the log is closed and recovery completes or undoes it.
+    pub fn swap(&self, cleaned: Cleaned) -> Result<bool, StorageError> {
+        let Cleaned { group, segment, .. } = cleaned;
         {
-            let _writer = self.lock();
+            let _writer = self.lock_to_change()?;
             let segments = self.segments.load_full();
-            let Some(first) = place_of(&segments, cleaned) else {
-                self.discard(cleaned)?;
-                return Ok(false);
+            let is_current = self.truncations.load(Ordering::Acquire) == group.truncations;
+            let Some(first) = place_of(&segments, &group).filter(|_| is_current) else {
+                return self.discard(&group).map(|()| false);
             };
-            self.rename_cleaned(cleaned, &extensions)?;
-            let segment = Segment::open(self.disk(), self.folder(), cleaned.base_offset)?;
-            segment.set_end(SegmentEnd { position: cleaned.size, offset: cleaned.end });
-            segment.set_max_timestamp(cleaned.max_timestamp.0);
+            self.or_close(|| {
+                // A replay from one of these snapshots could miss a marker that the cleaning removed.
+                self.remove_snapshots(segment.base_offset..group.end)?;
+                self.rename_cleaned(&segment, &group)
+            })?;
             let mut list = segments.to_vec();
-            list.splice(first..first + cleaned.segments.len(), [Arc::new(segment)]);
+            list.splice(first..first + group.segments.len(), [Arc::new(segment.renamed())]);
             self.segments.store(Arc::new(list));
             self.names_changed.fetch_add(1, Ordering::AcqRel);
         }
         self.syncing(|| self.sync_names())?;
-        self.sweep_unless_delayed()?;
-        let is_gone = |at| at > cleaned.base_offset && at < cleaned.end;
-        self.remove_producer_snapshots(is_gone)?;
-        Ok(true)
+        self.sweep_unless_delayed().map(|()| true)
     }
 
-    /// Removes what a cleaning that ended early has left.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn discard(&self, cleaned: &Cleaned) -> Result<(), StorageError> {
-        for extension in EXTENSIONS {
-            remove_if_there(self.disk(), &cleaned_path(self, cleaned.base_offset, extension))?;
+    fn rename_cleaned(&self, segment: &Segment, group: &Group) -> Result<(), StorageError> {
+        let has_file = |extension: &&str| *extension != aborted::EXTENSION || segment.aborted.has_file();
+        let paths: Vec<_> =
+            EXTENSIONS.into_iter().filter(has_file).map(|it| segment.path.with_extension(it)).collect();
+        for path in paths.iter().rev() {
+            rename(&*self.disk, &path.with_added_extension(CLEANED), &path.with_added_extension(SWAP))?;
         }
-        Ok(())
-    }
-
-    fn rename_cleaned(&self, cleaned: &Cleaned, extensions: &[&str]) -> Result<(), StorageError> {
-        let path = |extension: &str| segment_path(self.folder(), cleaned.base_offset, extension);
-        for extension in extensions {
-            let from = cleaned_path(self, cleaned.base_offset, extension);
-            rename(self.disk(), &from, &path(extension).with_added_extension(SWAP))?;
-        }
-        self.condemn(&cleaned.segments)?;
-        for extension in extensions.iter().rev() {
-            rename(self.disk(), &path(extension).with_added_extension(SWAP), &path(extension))?;
-        }
-        Ok(())
+        self.condemn(&group.segments)?;
+        paths.iter().try_for_each(|path| rename(&*self.disk, &path.with_added_extension(SWAP), path))
     }
 }
 
-/// Where the group stands in the list, if all of it does.
-fn place_of(segments: &[Arc<Segment>], cleaned: &Cleaned) -> Option<usize> {
-    let first = segments.partition_point(|segment| segment.base_offset < cleaned.base_offset);
-    let there = segments.get(first..first + cleaned.segments.len())?;
-    let is_same = there.iter().zip(&cleaned.segments).all(|(there, group)| Arc::ptr_eq(there, group));
+/// The index of the group's first segment, if the list has all of its segments.
+fn place_of(segments: &[Arc<Segment>], group: &Group) -> Option<usize> {
+    let first = segments.partition_point(|segment| segment.base_offset < group.base_offset());
+    let there = segments.get(first..first + group.segments.len())?;
+    let is_same = there.iter().zip(&group.segments).all(|(there, group)| Arc::ptr_eq(there, group));
     is_same.then_some(first)
 }
 
@@ -127,7 +113,10 @@ pub(in crate::log) fn settle(
         match disk.open(&target, Open::Existing) {
             // The index of a segment that stayed: the swap it belongs to was never complete.
             Ok(_) => remove_if_there(disk, &folder.join(name))?,
-            Err(_) => rename(disk, &folder.join(name), &target)?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                rename(disk, &folder.join(name), &target)?
+            }
+            Err(error) => return Err(error).context("open", &target),
         }
     }
     Ok(true)
@@ -173,11 +162,4 @@ fn next_offset(disk: &dyn Disk, path: &Path, base: Offset) -> Result<Offset, Sto
 
 fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
     disk.rename(from, to).context("rename", from)
-}
-
-pub(in crate::log) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    match disk.remove_file(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed.context("remove", path),
-    }
 }

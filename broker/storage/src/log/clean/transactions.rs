@@ -17,6 +17,8 @@ pub(super) struct Transactions {
     aborted: BTreeMap<ProducerId, (AbortedTransaction, bool)>,
     /// Producers of which a batch was seen that belongs to no aborted transaction.
     committed: BTreeSet<ProducerId>,
+    /// The aborted transactions that begin below this offset were loaded.
+    pub(super) loaded_end: Offset,
 }
 
 /// What a batch is to its transaction.
@@ -31,8 +33,9 @@ pub(super) enum Fate {
 }
 
 impl Transactions {
-    /// Adds what the index of the part to come says; it may overlap with what is known.
-    pub(super) fn expect(&mut self, aborted: Vec<AbortedTransaction>) {
+    /// Adds the aborted transactions from the next batch up to `end`. Some of them may be known already.
+    pub(super) fn load(&mut self, aborted: Vec<AbortedTransaction>, end: Offset) {
+        self.loaded_end = end;
         let is_new = |aborted: &AbortedTransaction| {
             self.aborted.get(&aborted.producer_id).is_none_or(|(known, _)| known != aborted)
         };

@@ -1,0 +1,121 @@
+//! Opens a log: recovers its segments ([`super::recover`]), then its leader epochs and its aborted index.
+//!
+//! The aborted index is compared with the markers beyond the recovery point. The whole index is rebuilt on request, and if
+//! the files show that entries may be missing. A marker file makes the next start repeat a rebuild that was interrupted.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use milena_protocol::Offset;
+
+use super::listing::Listing;
+use super::recover::Recovery;
+use super::replay::index_of;
+use super::{Log, LogConfig, Opening, Writer, epochs};
+use crate::aborted;
+use crate::disk::{Disk, Open, remove_if_there};
+use crate::error::{Context, StorageError};
+use crate::segment::ListedSegment;
+
+/// An empty file that exists while the aborted index is being rebuilt.
+pub(super) const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
+
+pub(super) fn open(
+    disk: Arc<dyn Disk>,
+    folder: &Path,
+    config: LogConfig,
+    opening: Opening,
+) -> Result<Log, StorageError> {
+    disk.create_dir_all(folder).context("create", folder)?;
+    let listing = Listing::read(&*disk, folder)?;
+    let rebuilds = opening.rebuilds_aborted_index || may_lack_aborts(&listing, &opening);
+    if rebuilds {
+        // Recovery is about to create the missing indexes, which are the only sign of the loss.
+        let marker = folder.join(REBUILD_MARKER);
+        disk.open(&marker, Open::Create).context("create", &marker)?;
+        disk.sync_dir(folder).context("sync folder", folder)?;
+    }
+    let stored_epochs = epochs::load(&*disk, folder)?;
+    let mut recovery =
+        Recovery::new(&*disk, folder, config, opening, stored_epochs.clone().unwrap_or_default());
+    recovery.load(&listing)?;
+    let (start_offset, end) = recovery.range();
+    // A crash may lose a new start offset and keep the epochs that were trimmed to it.
+    let covers_start = recovery.epochs.first().is_some_and(|first| first.start_offset <= start_offset);
+    if stored_epochs.is_none() || start_offset < end && !covers_start {
+        recovery.collect_epochs()?;
+    }
+    let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
+    epochs.retain(|start| start.start_offset < end);
+    let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
+    let recovery_point =
+        if opening.clean { end } else { opening.recovery_point.unwrap_or(Offset(0)).min(end) };
+    let unsynced = &segments[index_of(&segments, recovery_point)..];
+    let was_recovered = !opening.clean || repair.is_some();
+    let checks_aborts =
+        was_recovered && (has_scanned_marker || unsynced.iter().any(|it| it.aborted.has_file()));
+    let is_unused = start_offset == end;
+    let log = Log {
+        disk,
+        folder: folder.to_owned(),
+        has_aborted: AtomicBool::new(segments.iter().any(|segment| segment.aborted.len() > 0)),
+        segments: ArcSwap::from_pointee(segments),
+        start_offset: AtomicI64::new(start_offset.0),
+        durable_end: AtomicI64::new(recovery_point.0),
+        recovery_point: AtomicI64::new(recovery_point.0),
+        truncations: AtomicU64::new(0),
+        names_changed: AtomicU64::new(1),
+        names_synced: AtomicU64::new(u64::from(opening.clean && !listing.segments.is_empty())),
+        epochs_changed: AtomicU64::new(1),
+        epochs_synced: AtomicU64::new(u64::from(!has_stale_epochs && (epochs.is_empty() || opening.clean))),
+        epochs: ArcSwap::from_pointee(epochs),
+        snapshots: Mutex::new(listing.snapshots),
+        scanned_bytes,
+        repair,
+        condemned: Mutex::default(),
+        syncs: Mutex::default(),
+        is_closed: AtomicBool::new(false),
+        is_retired: AtomicBool::new(false),
+        writer: Mutex::new(Writer {
+            config,
+            is_unused,
+            indexer,
+            transactions: None,
+            opened: opening.now,
+            has_stale_epochs,
+        }),
+    };
+    log.trim_epochs(&mut log.lock(), start_offset);
+    log.remove_snapshots(end + 1..)?;
+    if rebuilds {
+        rebuild_aborted_index(&log)?;
+    } else if checks_aborts {
+        log.repair_aborted_index(recovery_point)?;
+    }
+    Ok(log)
+}
+
+/// Whether an interrupted deletion, a person or a failed write may have taken entries from a durable aborted index.
+fn may_lack_aborts(listing: &Listing, opening: &Opening) -> bool {
+    let is_durable = |next: Option<&ListedSegment>| {
+        opening.clean || next.is_some_and(|next| Some(next.base_offset) <= opening.recovery_point)
+    };
+    let lacks_aborts = |(index, segment): (usize, &ListedSegment)| {
+        let has_partial_entry =
+            segment.aborted_index_bytes.is_some_and(|bytes| bytes % aborted::ENTRY_BYTES != 0);
+        let lacks_index = segment.index_bytes.is_none() || segment.time_index_bytes.is_none();
+        let has_durable_part = opening.clean || Some(segment.base_offset) < opening.recovery_point;
+        lacks_index && segment.log_bytes > 0 && has_durable_part
+            || has_partial_entry && is_durable(listing.segments.get(index + 1))
+    };
+    listing.has_rebuild_marker || listing.segments.iter().enumerate().any(lacks_aborts)
+}
+
+fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
+    log.repair_aborted_index(log.first_base_offset())?;
+    log.segments.load().iter().try_for_each(|segment| segment.aborted.sync())?;
+    log.sync_names()?;
+    remove_if_there(&*log.disk, &log.folder.join(REBUILD_MARKER))
+}

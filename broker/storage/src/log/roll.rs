@@ -1,0 +1,114 @@
+//! When and how a log begins a new segment.
+//!
+//! A new segment begins at the end of the previous one, even if its first batch follows a gap that compaction left in the
+//! leader's log. Recovery can therefore tell a gap from batches that a power loss took from the end of a segment. Apache
+//! Kafka begins the segment at its first batch.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_protocol::{Offset, Timestamp};
+
+use super::append::SEGMENT_OFFSETS_MAX;
+use super::{Log, LogConfig, Placed, Writer};
+use crate::error::StorageError;
+use crate::index::{Entry, OffsetEntry, TimeEntry};
+use crate::producers::ProducerState;
+use crate::segment::{self, Indexer, Segment, segment_path};
+
+impl Log {
+    /// Begins a new segment at the end of the log, unless the active one is empty.
+    ///
+    /// # Errors
+    /// Disk errors. The change is undone or the log is closed.
+    pub fn begin_segment(&self, now: Timestamp) -> Result<(), StorageError> {
+        let mut writer = self.lock_to_change()?;
+        let end = self.active().end();
+        if end.position > 0 {
+            self.undoable(|| self.roll(&mut writer, end.offset, now, &()))?;
+        }
+        Ok(())
+    }
+
+    /// The base offset of a new segment for `batches`, if the active one cannot take them.
+    pub(super) fn base_of_next_segment(
+        &self,
+        writer: &Writer,
+        active: &Segment,
+        batches: &[Placed<'_>],
+        bytes: u64,
+        now: Timestamp,
+    ) -> Option<Offset> {
+        let (first, last, end) = (batches.first()?, batches.last()?, active.end());
+        let reaches = |base_offset: Offset| last.end_offset() - base_offset <= SEGMENT_OFFSETS_MAX;
+        if !reaches(end.offset) {
+            return Some(first.base_offset);
+        }
+        let age_ms = match writer.indexer.as_ref().and_then(|indexer| indexer.first_timestamp) {
+            Some(oldest) if oldest.0 >= 0 => {
+                batches.iter().map(|placed| placed.batch.header().max_timestamp).max()?.ms_since(oldest)
+            }
+            _ => now.ms_since(writer.opened),
+        };
+        let index_bytes_max = writer.config.index_bytes_max as usize;
+        let is_full = u64::from(end.position) + bytes > u64::from(writer.config.segment_bytes)
+            || !reaches(active.base_offset)
+            || age_ms > self.age_ms_max(&writer.config, active.base_offset)
+            || active.offsets.len() >= index_bytes_max / OffsetEntry::SIZE
+            // The time index keeps room for its last entry.
+            || active.times.len() + 1 >= index_bytes_max / TimeEntry::SIZE;
+        (is_full && end.position > 0).then_some(end.offset)
+    }
+
+    /// The largest age of a segment. Jitter spreads the rolls of logs that began at the same time.
+    fn age_ms_max(&self, config: &LogConfig, base_offset: Offset) -> i64 {
+        let jitter_max = config.segment_jitter_ms.min(config.segment_age_ms_max);
+        if jitter_max <= 0 {
+            return config.segment_age_ms_max;
+        }
+        let mut hasher = DefaultHasher::new();
+        (&self.folder, base_offset).hash(&mut hasher);
+        let jitter = hasher.finish() % jitter_max.cast_unsigned();
+        config.segment_age_ms_max - jitter.cast_signed()
+    }
+
+    /// Finishes the active segment and begins a new one. The next flush writes the last entries of its indexes.
+    pub(super) fn roll(
+        &self,
+        writer: &mut Writer,
+        base_offset: Offset,
+        now: Timestamp,
+        producers: &dyn ProducerState,
+    ) -> Result<Arc<Segment>, StorageError> {
+        let active = self.active();
+        writer.indexer(&active)?.index_time(&active);
+        active.cut_excess()?;
+        if active.end().offset <= self.recovery_point() {
+            // No flush visits this segment again, and recovery trusts it as soon as it has a successor.
+            active.sync_with_indexes()?;
+        }
+        if !self.has_snapshot_at(active.end().offset) {
+            self.write_snapshot_at(active.end().offset, producers)?;
+        }
+        let created = Segment::create(&*self.disk, &self.folder, base_offset, None).and_then(|segment| {
+            if writer.config.preallocate {
+                segment.reserve(writer.config.segment_bytes)?;
+            }
+            Ok(Arc::new(segment))
+        });
+        self.names_changed.fetch_add(1, Ordering::AcqRel);
+        if created.is_err() {
+            // Recovery would take the name of the new segment for the end of the active one.
+            self.or_close(|| {
+                segment::remove_files(&*self.disk, &segment_path(&self.folder, base_offset, "log"))
+            })?;
+        }
+        let segment = created?;
+        let mut segments = self.segments.load_full().to_vec();
+        segments.push(segment.clone());
+        self.segments.store(Arc::new(segments));
+        (writer.indexer, writer.opened) = (Some(Indexer::default()), now);
+        Ok(segment)
+    }
+}

@@ -1,0 +1,109 @@
+//! Side files: the bytes that recovery removes from a log, kept for a person to examine.
+//!
+//! A side file is `<time in ms>-<base offset>-<position>.truncated` in the directory of the log. It holds the bytes of a
+//! segment from that position on. Neither Milena nor Apache Kafka reads it. Beyond the limits, the files of the oldest
+//! recovery are removed first, and of one recovery those with the highest offsets.
+
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use milena_protocol::{Offset, Timestamp};
+
+use crate::disk::{Disk, DiskFile, Open, remove_if_there};
+use crate::error::{Context, StorageError};
+use crate::segment::scan::find_whole_batch;
+use crate::segment::{self, ListedSegment, Segment, segment_path};
+
+const EXTENSION: &str = "truncated";
+/// The bytes of all side files of one log. The largest segment fits.
+const BYTES_MAX: u64 = 2 << 30;
+/// The side files of one log.
+const FILES_MAX: usize = 1_000;
+/// Bytes that are copied at once.
+const COPY_BYTES: usize = 64 << 10;
+
+/// The side files of one recovery.
+pub(super) struct SideFiles<'a> {
+    disk: &'a dyn Disk,
+    folder: &'a Path,
+    now: Timestamp,
+    created: Vec<PathBuf>,
+}
+
+impl<'a> SideFiles<'a> {
+    pub(super) fn new(disk: &'a dyn Disk, folder: &'a Path, now: Timestamp) -> Self {
+        Self { disk, folder, now, created: Vec::new() }
+    }
+
+    /// Turns a whole segment into a side file.
+    pub(super) fn take_segment(&mut self, listed: &ListedSegment) -> Result<(), StorageError> {
+        let (path, target) =
+            (segment_path(self.folder, listed.base_offset, "log"), self.path(listed.base_offset, 0));
+        if listed.log_bytes > 0 {
+            self.disk.rename(&path, &target).context("rename", &path)?;
+            self.created.push(target);
+        }
+        segment::remove_files(self.disk, &path)
+    }
+
+    /// Copies the bytes after the end of `segment`. On a full disk they are given up, unless they hold a valid batch.
+    pub(super) fn copy_tail(&mut self, segment: &Segment) -> Result<(), StorageError> {
+        let position = segment.end().position;
+        let path = self.path(segment.base_offset, position);
+        match self.copy(segment, &path) {
+            Ok(has_file) => self.created.extend(has_file.then_some(path)),
+            Err(error) => {
+                remove_if_there(self.disk, &path)?;
+                if !error.is_full() || find_whole_batch(segment, position.into())?.is_some() {
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the limits and makes the names durable. Returns the files of this recovery that remain.
+    pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, StorageError> {
+        let entries = self.disk.list(self.folder).context("list", self.folder)?;
+        let side_files = entries.iter().filter_map(|entry| {
+            let (time, place) = entry.name.strip_suffix(EXTENSION)?.split_once('-')?;
+            Some((Reverse(time.parse::<i64>().ok()?), place, entry))
+        });
+        let mut side_files: Vec<_> = side_files.collect();
+        side_files.sort_unstable();
+        let mut bytes = 0;
+        for (index, (.., entry)) in side_files.into_iter().enumerate() {
+            bytes += entry.size_bytes;
+            if index >= FILES_MAX || bytes > BYTES_MAX {
+                let path = self.folder.join(&entry.name);
+                remove_if_there(self.disk, &path)?;
+                self.created.retain(|created| *created != path);
+            }
+        }
+        self.disk.sync_dir(self.folder).context("sync folder", self.folder)?;
+        self.created.sort();
+        Ok(self.created)
+    }
+
+    /// Returns whether there was anything but zeros, which is all that the tail of a preallocated segment holds.
+    fn copy(&self, segment: &Segment, path: &Path) -> Result<bool, StorageError> {
+        let (start, mut chunk) = (u64::from(segment.end().position), vec![0; COPY_BYTES]);
+        let mut file: Option<Arc<dyn DiskFile>> = None;
+        for position in (start..segment.file_size()?).step_by(COPY_BYTES) {
+            let read = segment.read_at(&mut chunk, position)?;
+            if chunk[..read].iter().any(|byte| *byte != 0) {
+                let file = match &file {
+                    Some(file) => file,
+                    None => file.insert(self.disk.open(path, Open::Create).context("create", path)?),
+                };
+                file.write_all_at(&[&chunk[..read]], position - start).context("write", path)?;
+            }
+        }
+        file.map_or(Ok(false), |file| file.sync().context("sync", path).map(|()| true))
+    }
+
+    fn path(&self, base_offset: Offset, position: u32) -> PathBuf {
+        self.folder.join(format!("{}-{:020}-{position}.{EXTENSION}", self.now.0.max(0), base_offset.0))
+    }
+}

@@ -1,0 +1,89 @@
+//! The producer snapshots of a log: one at the base of each segment, and the one of the last checkpoint or stop.
+
+use std::collections::BTreeSet;
+use std::ops::RangeBounds;
+use std::path::PathBuf;
+use std::sync::{MutexGuard, PoisonError};
+
+use milena_protocol::Offset;
+
+use super::Log;
+use crate::disk::{Open, remove_if_there};
+use crate::error::{Context, StorageError};
+use crate::producers::{self, ProducerEntry, ProducerState};
+use crate::segment::segment_path;
+
+impl Log {
+    /// Writes a snapshot at the log end, so that a replay need not read the batches before it.
+    ///
+    /// # Errors
+    /// Disk errors. The change is undone or the log is closed.
+    pub fn write_snapshot(&self, producers: &dyn ProducerState) -> Result<(), StorageError> {
+        let _writer = self.lock_to_change()?;
+        let end = self.end_offset();
+        self.undoable(|| self.write_snapshot_at(end, producers))
+    }
+
+    /// Writes a snapshot, and removes the earlier ones that are not at the base of a segment.
+    pub(super) fn write_snapshot_at(
+        &self,
+        end: Offset,
+        producers: &dyn ProducerState,
+    ) -> Result<(), StorageError> {
+        let Some(entries) = producers.snapshot() else { return Ok(()) };
+        self.disk.replace(&self.snapshot_path(end), &producers::encode(&entries), false)?;
+        self.snapshots().insert(end);
+        let earlier: Vec<_> = self.snapshots().range(self.active_base_offset() + 1..).copied().collect();
+        earlier.into_iter().filter(|at| *at < end).try_for_each(|at| self.remove_snapshots(at..=at))
+    }
+
+    pub(super) fn has_snapshot_at(&self, offset: Offset) -> bool {
+        self.snapshots().contains(&offset)
+    }
+
+    /// The newest valid snapshot at or below `limit` from which the log has all batches. Removes damaged ones.
+    pub(super) fn read_snapshot(
+        &self,
+        limit: Offset,
+    ) -> Result<Option<(Offset, Vec<ProducerEntry>)>, StorageError> {
+        let first = self.first_base_offset();
+        loop {
+            let newest = self.snapshots().range(..=limit).next_back().copied();
+            let Some(offset) = newest.filter(|offset| *offset >= first) else { return Ok(None) };
+            let path = self.snapshot_path(offset);
+            match producers::decode(&self.disk.read(&path).context("read", &path)?) {
+                Some(entries) => return Ok(Some((offset, entries))),
+                None => self.remove_snapshots(offset..=offset)?,
+            }
+        }
+    }
+
+    pub(super) fn remove_snapshots(&self, offsets: impl RangeBounds<Offset>) -> Result<(), StorageError> {
+        let offsets: Vec<_> = self.snapshots().range(offsets).copied().collect();
+        for offset in offsets {
+            remove_if_there(&*self.disk, &self.snapshot_path(offset))?;
+            self.snapshots().remove(&offset);
+        }
+        Ok(())
+    }
+
+    /// Syncs the snapshots from `from` on. One that a concurrent change has removed is no longer needed.
+    pub(super) fn sync_snapshots(&self, from: Offset) -> Result<(), StorageError> {
+        let offsets: Vec<_> = self.snapshots().range(from..).copied().collect();
+        for path in offsets.into_iter().map(|offset| self.snapshot_path(offset)) {
+            match self.disk.open(&path, Open::Existing) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                file => file.context("open", &path)?.sync().context("sync", &path)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn snapshot_path(&self, offset: Offset) -> PathBuf {
+        segment_path(&self.folder, offset, producers::EXTENSION)
+    }
+
+    fn snapshots(&self) -> MutexGuard<'_, BTreeSet<Offset>> {
+        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,101 @@
+//! Deletion at the end of a log, where a follower has records that its leader does not have.
+//!
+//! A crash leaves a prefix of the log without a hole: each segment is durably gone before the one in front of it changes.
+//! Afterwards the owner restores its producer state with [`Log::replay`].
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_protocol::Offset;
+
+use super::append::OFFSET_MAX;
+use super::{Log, Writer};
+use crate::error::{Context as _, StorageError};
+use crate::segment::{Indexer, Segment};
+
+impl Log {
+    /// The log end offset after [`Log::truncate_to`]. The owner must lower its stored recovery point to it beforehand.
+    ///
+    /// # Errors
+    /// Disk errors and `Corrupt`.
+    pub fn end_after_truncation(&self, offset: Offset) -> Result<Offset, StorageError> {
+        if offset >= self.end_offset() {
+            return Ok(self.end_offset());
+        }
+        let segments = self.segments.load_full();
+        match segments.iter().rfind(|segment| segment.base_offset < offset) {
+            Some(last) => self.undoable(|| Ok(last.end_before(offset)?.offset)),
+            None => Ok(offset),
+        }
+    }
+
+    /// Removes the batch that holds `offset` and all later ones. Returns whether there was any.
+    ///
+    /// # Errors
+    /// Disk errors. The change is undone or the log is closed.
+    pub fn truncate_to(&self, offset: Offset) -> Result<bool, StorageError> {
+        if offset >= self.end_offset() {
+            return Ok(false);
+        }
+        if offset <= self.first_base_offset() {
+            return self.truncate_fully(offset).map(|()| true);
+        }
+        let _syncs = self.lock_syncs();
+        let mut writer = self.lock_to_change()?;
+        let segments = self.segments.load_full();
+        let (kept, removed) =
+            segments.split_at(segments.partition_point(|segment| segment.base_offset < offset));
+        let last = &kept[kept.len() - 1];
+        let end = self.undoable(|| last.end_before(offset))?;
+        self.or_close(|| {
+            self.begin_truncation(&mut writer, end.offset);
+            self.remove_snapshots(end.offset + 1..)?;
+            self.segments.store(Arc::new(kept.to_vec()));
+            self.remove_from_end(removed)?;
+            last.truncate(end)?;
+            writer.indexer = Some(Indexer::at_end(last, end.position)?.0);
+            self.truncate_epochs(&mut writer, end.offset)?;
+            Ok(true)
+        })
+    }
+
+    /// Removes all batches, epochs and producer snapshots. The next record gets `offset`.
+    ///
+    /// # Errors
+    /// `OutOfRange` for an offset that no log can have, and disk errors, which close the log.
+    pub fn truncate_fully(&self, offset: Offset) -> Result<(), StorageError> {
+        if !(Offset::ZERO..OFFSET_MAX).contains(&offset) {
+            return Err(self.out_of_range(offset));
+        }
+        let _syncs = self.lock_syncs();
+        let mut writer = self.lock_to_change()?;
+        self.or_close(|| {
+            self.begin_truncation(&mut writer, offset);
+            self.remove_snapshots(..)?;
+            self.truncate_epochs(&mut writer, Offset(i64::MIN))?;
+            self.remove_from_end(&self.segments.load_full())?;
+            let segment = Segment::create(&*self.disk, &self.folder, offset, None)?;
+            self.segments.store(Arc::new(vec![Arc::new(segment)]));
+            self.start_offset.store(offset.0, Ordering::Release);
+            writer.indexer = Some(Indexer::default());
+            Ok(())
+        })
+    }
+
+    fn begin_truncation(&self, writer: &mut Writer, end: Offset) {
+        writer.transactions = None;
+        self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.names_changed.fetch_add(1, Ordering::AcqRel);
+        for offset in [&self.start_offset, &self.durable_end, &self.recovery_point] {
+            offset.fetch_min(end.0, Ordering::AcqRel);
+        }
+    }
+
+    fn remove_from_end(&self, removed: &[Arc<Segment>]) -> Result<(), StorageError> {
+        for segment in removed.iter().rev() {
+            segment.remove(&*self.disk)?;
+            self.disk.sync_dir(&self.folder).context("sync folder", &self.folder)?;
+        }
+        Ok(())
+    }
+}
