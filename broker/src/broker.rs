@@ -230,7 +230,7 @@ impl Broker {
             follower.quotas.apply(delta, image);
             if follower.config.roles.is_broker {
                 follower.metrics.changes.apply(follower.node_id, delta);
-                follower.partitions.apply(delta, image);
+                follower.partitions.apply(image);
                 followers.apply(delta, image);
                 follower.coordinators.apply(delta, image);
                 follower.transactions.apply(delta, image);

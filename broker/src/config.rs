@@ -72,6 +72,8 @@ pub struct Config {
     tls_optional: Vec<String>,
     /// The rule for the names of new topics.
     pub(crate) topic_names: Option<TopicNames>,
+    /// The start rebuilds the aborted index of every log from its transaction markers.
+    pub(crate) rebuilds_aborted_indexes: bool,
     /// Every key that was set; unset ones answer their defaults. What may change while the broker runs is read from
     /// [`LiveProperties`] instead.
     pub(crate) properties: Properties,
@@ -132,6 +134,7 @@ impl Config {
             addresses: given.addresses,
             tls_optional: given.tls_optional,
             topic_names: given.topic_names.parse()?,
+            rebuilds_aborted_indexes: given.rebuilds_aborted_indexes,
             listeners: parsed,
             metadata_dir,
             log_dirs,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::lifecycle::Lifecycle;
 use crate::partition::{Cut, Partition};
-use crate::partitions::Partitions;
+use crate::partitions::{Partitions, Truncation};
 use crate::quorum::QuorumHandle;
 use crate::suspects::Suspects;
 use crate::task;
@@ -148,7 +148,8 @@ impl Followers {
         let id = FetcherId { leader, number: number_of(key, self.0.per_leader) };
         let (is_elsewhere, is_followed) = {
             let table = self.table();
-            let follows = |fetching: &Arc<Fetching>| !fetching.is_over() && fetching.follows(key, epoch);
+            let follows =
+                |fetching: &Arc<Fetching>| !fetching.is_over() && fetching.follows(key, partition, epoch);
             let assigned = table.assigned.get(&key);
             (
                 assigned.is_some_and(|it| *it != id),
@@ -176,14 +177,14 @@ impl Followers {
     }
 
     /// Records without epochs cannot be compared with the leader's.
-    fn cut_unproven(&self, partition: &Partition, epoch: LeaderEpoch) {
+    fn cut_unproven(&self, partition: &Arc<Partition>, leader_epoch: LeaderEpoch) {
         let position = partition.position();
         if position.last_epoch != LeaderEpoch::NONE || position.log_end == Offset::ZERO {
             return;
         }
-        let cut = partition.cut(epoch, Cut::Unproven).is_ok();
-        if cut && let Err(error) = self.0.partitions.note_recovery_points() {
-            tracing::error!(%error, "cannot write recovery points");
+        let truncation = Truncation { partition: partition.clone(), leader_epoch, cut: Cut::Unproven };
+        if self.0.partitions.truncate(&[truncation]).iter().any(Result::is_err) {
+            partition.close_for("cannot truncate records without a leader epoch");
         }
     }
 

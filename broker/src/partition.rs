@@ -4,7 +4,8 @@
 //! others wait for (the high watermark, leadership) is published in a watch after each change. Called by `api/`, by
 //! the coordinators and by [`crate::partitions`]. Where `flush.messages` asks for it, `flush` syncs before records count.
 //!
-//! Invariant: the log holds what the state says; where the disk refuses an append neither changes.
+//! Invariant: the log holds what the state says. Only the log applies batches to the state (`producers`), and every error of
+//! the log passes through `failure`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,37 +16,41 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::config::effective::{CompressionType, TopicConfig};
 use milena_core::partition::{
-    AppendOrigin, AppendPlan, Ended, Marker, Replica, ReplicaRules, Restored, TransactionTerms, check_leader,
+    AppendOrigin, AppendPlan, Marker, Replica, ReplicaRules, Restored, TransactionTerms, check_leader,
 };
 use milena_protocol::records::{
-    Compression, ControlRecordType, RecordBatch, Rejection, TargetCompression, TimestampRule,
-    ValidationRules, control_record_type, validate_produced,
+    Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules, validate_produced,
 };
 use milena_protocol::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId,
 };
-use milena_storage::{Log, LogConfig, Placed, StorageError};
+use milena_storage::{Log, LogConfig, PartitionKey, Placed};
 use tokio::sync::watch;
 
 use crate::metrics::Traffic;
 use crate::partitions::LogDir;
 
 mod compact;
+mod failure;
 #[cfg(feature = "simulation")]
 mod flaw;
 mod flush;
 mod follow;
 mod moving;
 mod open;
+mod producers;
 mod read;
 mod replicas;
+mod retention;
 
 pub(crate) use compact::{Compacted, TableLimits};
+pub(crate) use failure::Failure;
 #[cfg(feature = "simulation")]
 pub use flaw::skip_truncation;
 pub(crate) use follow::Cut;
 pub(crate) use moving::{Step, future_folder, log_of_future};
 pub(crate) use open::Opened;
+use producers::ReplicaProducers;
 pub(crate) use read::{Found, Isolation, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, InSync};
 
@@ -75,7 +80,7 @@ pub(crate) struct Progress {
     pub(crate) followers_start: Option<Offset>,
     /// The first record that must be synced before it is acknowledged.
     pub(crate) held_from: Option<Offset>,
-    /// A sync failed: what waits for the disk waits in vain.
+    /// The replica is closed, or its directory failed. Nothing more is synced or committed.
     pub(crate) has_failed: bool,
 }
 
@@ -105,6 +110,8 @@ pub(crate) struct Partition {
     pub(crate) topic: ByteString,
     pub(crate) topic_id: TopicId,
     pub(crate) index: PartitionIndex,
+    /// The topic and the index as directories and checkpoints name them.
+    pub(crate) key: PartitionKey,
     /// Of the whole topic.
     pub(crate) traffic: Arc<Traffic>,
     log: ArcSwap<Log>,
@@ -127,6 +134,7 @@ pub(crate) struct Partition {
     /// The folder's name may belong to another log by now. Held while files come and go by name, appends excepted.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
+    failures: failure::Failures,
 }
 
 impl Partition {
@@ -204,7 +212,7 @@ impl Partition {
         let (config, header) = (self.config.load(), batch.header());
         let plan = match state.plan_append(header, origin) {
             Err(ErrorCode::OutOfOrderSequenceNumber) if state.may_recall(header) => {
-                open::recall_batches(&self.log(), &mut state).map_err(|error| self.read_failed(&error))?;
+                self.read_log(|log| producers::recall_batches(log, &mut state))?;
                 state.plan_append(header, origin)?
             }
             Err(ErrorCode::NotEnoughReplicas) => {
@@ -219,44 +227,43 @@ impl Partition {
                 return Ok(self.duplicate(&batch, state.leader_epoch()));
             }
         };
-        let appended = self
-            .log()
-            .append(&[Placed { batch, base_offset, leader_epoch }], now)
-            .map_err(|error| self.storage_failed(&error))?;
-        if let Some(offset) = appended.rolled_at {
-            self.write_snapshot(&state, offset);
-        }
-        let is_due = appended.end_offset - self.log().durable_end() >= config.flush_messages;
+        let last_offset = base_offset + i64::from(header.last_offset_delta);
+        let is_due = last_offset + 1 - self.log().durable_end() >= config.flush_messages;
         if is_due {
             state.hold();
         }
-        let ended = state.apply(header, base_offset, now);
-        if let AppendOrigin::Marker(marker) = origin {
-            state.marked(header, marker);
-        }
-        // Readers of committed records hear of an abort before they may go on.
-        if let Some(ended) = ended.filter(|_| is_abort(batch)) {
-            self.note_abort(ended);
-        }
+        let has_own_epoch = matches!(origin, AppendOrigin::Marker(marker) if marker.has_own_epoch);
+        let appended =
+            self.write(&mut state, &[Placed { batch, base_offset, leader_epoch }], has_own_epoch, now);
         self.publish(&state);
         if is_due {
             self.begin_flush(&state);
         }
+        appended?;
         self.traffic.appended(batch.size_bytes(), header.count);
         Ok(Appended {
             base_offset,
-            last_offset: base_offset + i64::from(header.last_offset_delta),
+            last_offset,
             log_append_time: if header.attributes.is_log_append_time() { now } else { Timestamp::NONE },
             log_start_offset: self.log().start_offset(),
             leader_epoch,
         })
     }
 
-    /// Where the index cannot be written, the next start brings the entry back.
-    fn note_abort(&self, ended: Ended) {
-        if let Err(error) = open::append_aborted(&self.log(), ended) {
-            self.storage_failed(&error);
+    /// Appends the batches of a leader or a follower. The log applies them to `state`.
+    fn write(
+        &self,
+        state: &mut Replica,
+        batches: &[Placed<'_>],
+        has_own_epoch: bool,
+        now: Timestamp,
+    ) -> Result<(), Failure> {
+        if self.close_cause().is_some() {
+            return Err(Failure::Closed);
         }
+        let producers = &mut ReplicaProducers { replica: state, now, has_own_epoch };
+        let appended = self.change_log(|log| log.append_copied(batches, now, producers)).map(drop);
+        self.close_if_appends_keep_failing(state, appended, now)
     }
 
     /// Kafka answers a retry with the timestamp of the first try, whatever the topic's timestamp type.
@@ -350,9 +357,9 @@ impl Partition {
 
     fn publish(&self, state: &Replica) {
         self.producer_count.store(state.producers().len(), Ordering::Relaxed);
-        let progress = Progress {
+        let mut progress = Progress {
             high_watermark: state.high_watermark(),
-            last_stable_offset: state.last_stable_offset(),
+            last_stable_offset: self.last_stable_offset(state),
             log_end: state.log_end(),
             leader_epoch: state.leader_epoch(),
             is_leader: state.is_leader(),
@@ -361,12 +368,20 @@ impl Partition {
             epoch_start: state.epoch_start(),
             followers_start: state.followers_start(),
             held_from: state.held_from(),
-            has_failed: self.progress.borrow().has_failed,
+            has_failed: false,
         };
         // Who subscribes looks before it waits, so nobody misses what is published while there are no receivers.
         let is_watched = || self.progress.receiver_count() > 0;
-        self.progress
-            .send_if_modified(|published| std::mem::replace(published, progress) != progress && is_watched());
+        self.progress.send_if_modified(|published| {
+            progress.has_failed = published.has_failed;
+            std::mem::replace(published, progress) != progress && is_watched()
+        });
+    }
+
+    /// An open transaction can begin below the log start offset.
+    fn last_stable_offset(&self, state: &Replica) -> Offset {
+        let (stable, committed) = (state.last_stable_offset(), state.high_watermark());
+        if stable < committed { stable.max(self.log().start_offset()).min(committed) } else { stable }
     }
 
     fn lock(&self) -> MutexGuard<'_, Replica> {
@@ -393,23 +408,6 @@ impl Partition {
     pub(crate) fn is_in(&self, dir: &LogDir) -> bool {
         std::ptr::eq(&**self.dir.load(), dir)
     }
-
-    /// The error says only that the partition was deleted while something was done with its log.
-    pub(crate) fn is_gone_with(&self, error: &StorageError) -> bool {
-        self.log().is_retired() && error.is_missing()
-    }
-
-    fn storage_failed(&self, error: &StorageError) -> ErrorCode {
-        if !self.is_gone_with(error) && !self.dir.load().health.report(error) {
-            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "log failed");
-        }
-        ErrorCode::KafkaStorageError
-    }
-}
-
-fn is_abort(marker: &RecordBatch) -> bool {
-    let record = marker.records().ok().and_then(|mut records| records.next()?.ok());
-    record.as_ref().and_then(control_record_type) == Some(ControlRecordType::Abort)
 }
 
 fn replica_rules(config: &TopicConfig, lag_ms_max: i64) -> ReplicaRules {

@@ -11,7 +11,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
@@ -25,6 +25,7 @@ use milena_storage::{Disk, PartitionKey, Run};
 use tokio::sync::Notify;
 
 use crate::config::{Config, LiveProperties};
+use crate::exchange::Key;
 use crate::metrics::{StorageMetrics, TrafficByTopic};
 use crate::partition::Partition;
 use crate::quorum::Directory;
@@ -42,19 +43,23 @@ mod lost;
 mod made;
 mod maintain;
 mod moves;
+mod offline;
 mod producer_ids;
 mod recover;
-mod resume;
+mod shutdown;
+mod truncation;
 
 pub(crate) use assignments::Assignments;
 use deletion::Condemned;
 pub(crate) use deletion::NewStart;
+use hosting::LogToOpen;
 use log_dir::LogDirs;
 pub(crate) use log_dir::{LogDir, absolute, volume_bytes};
 use lost::LostLogs;
 use moves::Moves;
+use offline::OfflineReplica;
 use producer_ids::ProducerIds;
-use recover::key_of;
+pub(crate) use truncation::Truncation;
 
 /// The partitions on this broker. Clones share them.
 #[derive(Clone)]
@@ -78,8 +83,9 @@ struct Inner {
     changes: Mutex<()>,
     producer_ids: ProducerIds,
     condemned: Condemned,
-    /// A log could not be opened for a reason that passes.
-    opens_later: AtomicBool,
+    offline: Mutex<BTreeMap<Key, OfflineReplica>>,
+    /// `log.txnindex.rebuild`.
+    rebuilds_aborted_indexes: bool,
     /// Logs were opened that could not be before.
     reopened: Notify,
 }
@@ -122,7 +128,8 @@ impl Partitions {
             changes: Mutex::new(()),
             producer_ids: ProducerIds::default(),
             condemned: Condemned::default(),
-            opens_later: AtomicBool::new(false),
+            offline: Mutex::default(),
+            rebuilds_aborted_indexes: config.rebuilds_aborted_indexes,
             reopened: Notify::new(),
         })))
     }
@@ -191,15 +198,20 @@ impl Partitions {
         self.0.reopened.notified().await;
     }
 
-    /// Brings what is here in line with `image`, which differs by `delta` from the one before.
-    pub(crate) fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) {
-        let _one = self.0.changes.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Brings what is here in line with `image`. The changes are those since the image that the logs were opened or last
+    /// changed for, which only this type knows.
+    pub(crate) fn apply(&self, image: &MetadataImage) {
+        let _changes = self.0.lock_changes();
         let mut hosted = Hosted::clone(&self.0.hosted.load());
+        let delta = &MetadataDelta::between(&hosted.image, image);
         hosted.image = image.clone();
         // A topic may be created again under the name of one that is deleted, so the old folders move first.
         let deleted: Vec<_> = delta.deleted_topics.iter().flat_map(|topic| hosted.remove(topic)).collect();
         self.0.delete(&deleted);
-        self.0.forget(&delta.deleted_topics, &hosted);
+        delta.deleted_topics.iter().for_each(|topic| self.0.traffic.forget(topic.id));
+        self.0.forget_unassigned(image);
+        self.0.rename_deleted(image);
+        self.0.forget_lost(image);
         let mut removed = Vec::new();
         for topic in &delta.created_topics {
             self.host(&mut hosted, topic, &mut removed);
@@ -216,10 +228,11 @@ impl Partitions {
         }
         self.configure(&hosted, delta);
         self.0.delete(&removed);
-        if !removed.is_empty() {
-            self.0.write_without_deleted(&hosted);
-        }
+        let has_reopened = self.0.reopen(&mut hosted);
         self.0.hosted.store(Arc::new(hosted));
+        if has_reopened {
+            self.0.reopened.notify_one();
+        }
     }
 
     /// Opens the partitions of `topic` that belong here, updates those that are here, takes out the others.
@@ -233,23 +246,23 @@ impl Partitions {
                 removed.extend(partitions.remove(&index));
                 continue;
             }
-            let partition = match partitions.get(&index) {
-                Some(partition) => Ok(partition.clone()),
-                None => match self.0.place(topic, (index, image)) {
-                    Some(dir) => self.0.make_partition(topic, index, config(), &dir).map(Arc::new),
-                    None => continue,
-                },
+            let create = || {
+                let dir = self.0.place(topic, (index, image))?;
+                self.0.open_or_take_offline(&LogToOpen {
+                    topic,
+                    index,
+                    config: config(),
+                    dir,
+                    recovery: None,
+                })
             };
-            match partition {
-                Ok(partition) => {
-                    self.0.take_role(&hosted.image, &partition, image);
-                    self.0.tell_directory(&partition, image);
-                    partitions.insert(index, partition);
-                }
-                Err(()) => continue,
+            if let Some(partition) = partitions.get(&index).cloned().or_else(create) {
+                self.0.take_role(&hosted.image, &partition, image);
+                self.0.report_directory(&hosted.image, &partition);
+                partitions.insert(index, partition);
             }
         }
-        hosted.put(topic, partitions);
+        hosted.put(topic.id, &topic.name, partitions);
     }
 
     fn configure(&self, hosted: &Hosted, delta: &MetadataDelta) {
@@ -270,10 +283,26 @@ impl Hosted {
         self.by_id.values().flat_map(|topic| topic.values())
     }
 
-    fn put(&mut self, topic: &TopicImage, partitions: HostedTopic) {
+    fn put(&mut self, id: TopicId, name: &ByteString, partitions: HostedTopic) {
         let partitions = Arc::new(partitions);
-        self.by_id.insert(topic.id, partitions.clone());
-        self.by_name.insert(topic.name.clone(), partitions);
+        self.by_id.insert(id, partitions.clone());
+        self.by_name.insert(name.clone(), partitions);
+    }
+
+    fn insert_partition(&mut self, partition: Arc<Partition>) {
+        self.change_topic(&partition.clone(), |topic| drop(topic.insert(partition.index, partition)));
+    }
+
+    fn remove_partition(&mut self, partition: &Partition) {
+        self.change_topic(partition, |topic| drop(topic.remove(&partition.index)));
+    }
+
+    /// Copies the topic only if a published [`Hosted`] shares it.
+    fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
+        self.by_name.remove(&partition.topic);
+        let mut topic = self.by_id.remove(&partition.topic_id).map(Arc::unwrap_or_clone).unwrap_or_default();
+        change(&mut topic);
+        self.put(partition.topic_id, &partition.topic, topic);
     }
 
     fn remove(&mut self, topic: &TopicImage) -> Vec<Arc<Partition>> {
@@ -294,21 +323,8 @@ impl Inner {
         Arc::new(image.topic_config(self.node_id, topic, &self.properties))
     }
 
-    /// Takes deleted topics out of what is counted, and of what the files beside the logs say.
-    fn forget(&self, deleted: &[TopicImage], hosted: &Hosted) {
-        if deleted.is_empty() {
-            return;
-        }
-        deleted.iter().for_each(|topic| self.traffic.forget(topic.id));
-        let is_deleted = |key: &PartitionKey| deleted.iter().any(|topic| *topic.name == *key.topic);
-        self.dirs.all().iter().for_each(|dir| dir.unopened().retain(|key, _| !is_deleted(key)));
-        self.write_without_deleted(hosted);
-    }
-
-    fn write_without_deleted(&self, hosted: &Hosted) {
-        if let Err(error) = self.write_checkpoints(hosted) {
-            tracing::error!(%error, "cannot take a deleted log out of the checkpoints");
-        }
+    fn lock_changes(&self) -> MutexGuard<'_, ()> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Leads, follows or does neither, as `assigned` says, which is of `image`.
@@ -322,20 +338,6 @@ impl Inner {
             partition.resign(epoch);
         } else {
             partition.follow(epoch, partition_epoch);
-        }
-    }
-
-    /// Renames the folders of partitions that are no longer here; they are removed in the background, later.
-    fn delete(&self, removed: &[Arc<Partition>]) {
-        for partition in removed {
-            self.cancel_move(partition);
-            let dir = partition.dir();
-            dir.loses_log();
-            let renamed = dir.folder.join(key_of(partition).deleted_folder(Uuid::new_v4()));
-            match partition.retire(|folder| self.disk.rename(folder, &renamed)) {
-                Ok(()) => self.condemned.add(renamed, partition.file_delete_delay_ms()),
-                Err(error) => tracing::error!(folder = %renamed.display(), %error, "cannot rename log"),
-            }
         }
     }
 }

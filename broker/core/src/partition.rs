@@ -2,7 +2,7 @@
 //!
 //! | call | when | effect |
 //! |---|---|---|
-//! | [`Replica::replay`], [`Replica::restore`] ... | a log is opened | producers, log end and high watermark are rebuilt |
+//! | [`Replica::restore`], [`Replica::apply`] ... | a log is opened | producers, log end and high watermark are rebuilt |
 //! | [`Replica::lead`] | the metadata image names this node as leader | appends are possible in that epoch |
 //! | [`Replica::follow`] | it names another | what that leader has is appended, what it has not is cut off |
 //! | [`Replica::resign`] | it names nobody, or the end has come | appends are refused |
@@ -11,7 +11,7 @@
 //! | [`Replica::hold`], [`Replica::release`] | a batch must be synced before it counts; it was | high watermark stops there, and moves on |
 //! | [`Replica::plan_new_start`] | records are to be deleted | none; says where the log may start |
 //! | [`Replica::fetched`], [`Replica::shrink`] ... | a follower fetched, or did not | high watermark and ISR may move ([`isr`]) |
-//! | [`Replica::replay`], [`Replica::truncated`], [`Replica::learn_high_watermark`] | this follower fetched | the log follows the leader's |
+//! | [`Replica::apply`], [`Replica::truncated`], [`Replica::learn_high_watermark`] | this follower fetched | the log follows the leader's |
 //!
 //! The high watermark of a leader is the smallest log end of the ISR. It waits, too, for a follower that is about to join
 //! it, and does not move while fewer replicas than `min.insync.replicas` are in the ISR (KIP-966): what is committed is
@@ -32,7 +32,7 @@ mod role;
 pub use cleaning::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, dirtiest, plan_cleaning};
 pub use followers::{FollowerFetch, LiveBroker};
 pub use isr::{IsrAnswer, IsrProposal};
-pub use producers::{BatchMetadata, Ended, Marker, Producers, Restored};
+pub use producers::{BatchMetadata, Marker, Producers, Restored};
 
 use followers::Follower;
 use isr::Pending;
@@ -180,17 +180,6 @@ impl Replica {
         self.producers.committed(self.high_watermark);
     }
 
-    /// Takes in a batch that is in the log already. `now` counts as the time its producer was last seen. Yields the
-    /// transaction that it ends.
-    pub fn replay(&mut self, header: &BatchHeader, now: Timestamp) -> Option<Ended> {
-        self.log_end = self.log_end.max(header.next_offset());
-        let ended = self.producers.apply(header, header.base_offset, now);
-        if ended.is_some_and(|ended| ended.marker_offset < self.high_watermark) {
-            self.producers.committed(self.high_watermark);
-        }
-        ended
-    }
-
     /// Takes over what the last run knew to be committed. The log may end before it after a crash.
     pub fn restore_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));
@@ -334,17 +323,15 @@ impl Replica {
         self.producers.marked(header, marker);
     }
 
-    /// Takes in that the batch is in the log at `base_offset`, the one of its plan. Yields the transaction that it ends; its
-    /// outcome must be noted before anybody hears of the state that follows.
-    ///
-    /// # Panics
-    /// If the batch was not planned last.
-    pub fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) -> Option<Ended> {
-        assert_eq!(base_offset, self.log_end, "an append is planned and applied under one lock");
-        let ended = self.producers.apply(header, base_offset, now);
-        self.log_end = base_offset + (i64::from(header.last_offset_delta) + 1);
+    /// Applies a batch that is in the log at `base_offset`: after an append of a leader or a follower, or in a replay. `now`
+    /// counts as the time at which its producer was last seen.
+    pub fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) {
+        self.producers.apply(header, base_offset, now);
+        if header.attributes.is_control() && base_offset < self.high_watermark {
+            self.producers.committed(self.high_watermark);
+        }
+        self.log_end = self.log_end.max(base_offset + (i64::from(header.last_offset_delta) + 1));
         self.move_high_watermark(now);
-        ended
     }
 
     /// What is appended from now on does not count as committed before [`Replica::release`] says so. To be called

@@ -146,7 +146,7 @@ fn describe(
         offline_replicas: partition
             .replicas
             .iter()
-            .filter(|node| !is_reachable(**node))
+            .filter(|node| !is_reachable(**node) || !image.is_in_online_directory(partition, **node))
             .map(|node| node.0)
             .collect(),
     }

@@ -233,7 +233,7 @@ impl View<'_> {
             offline_replicas: partition
                 .replicas
                 .iter()
-                .filter(|id| !self.is_alive(**id))
+                .filter(|id| !self.is_alive(**id) || !self.image.is_in_online_directory(partition, **id))
                 .map(|id| id.0)
                 .collect(),
         }

@@ -39,6 +39,8 @@ const TLS_OPTIONAL: &str = "tls.optional.listeners";
 pub(super) const TOPIC_NAMES: &str = "topic.names";
 /// The key of its meaning in words.
 pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
+/// The key that makes a start rebuild the aborted index of every log.
+const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 /// Keys of access control that belong to the authorizer, and that Apache Kafka's brokers do not know themselves.
 const SUPER_USERS: &str = "super.users";
 const OPEN_WITHOUT_RULES: &str = "allow.everyone.if.no.acl.found";
@@ -82,6 +84,7 @@ pub(super) struct Given {
     /// Names of listeners, in upper case.
     pub(super) tls_optional: Vec<String>,
     pub(super) topic_names: NamesGiven,
+    pub(super) rebuilds_aborted_indexes: bool,
     /// Topics to create.
     pub(super) create_topics: Vec<FirstTopic>,
     /// Users of a new cluster.
@@ -120,6 +123,11 @@ impl Given {
             TLS_OPTIONAL => {
                 let names = value.split(',').map(|name| name.trim().to_uppercase());
                 self.tls_optional = names.filter(|name| !name.is_empty()).collect();
+            }
+            REBUILD_ABORTED_INDEXES => {
+                let value = text.map_or(Ok(false), |text| text.to_lowercase().parse());
+                self.rebuilds_aborted_indexes =
+                    value.with_context(|| format!("{name} must be true or false"))?;
             }
             TOPIC_NAMES => self.topic_names.pattern = text,
             TOPIC_NAMES_WORDS => self.topic_names.words = text,
@@ -172,6 +180,7 @@ pub(super) fn read(
         addresses: None,
         tls_optional: Vec::new(),
         topic_names: NamesGiven::default(),
+        rebuilds_aborted_indexes: false,
         create_topics: Vec::new(),
         create_users: Vec::new(),
         logins: environment.logins.as_deref().map(logins_of).transpose()?.unwrap_or_default(),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_client::ClientError;
-use milena_core::follower::{Action, Fetcher, FetcherSettings, Key, Logs, Step, StepError};
+use milena_core::follower::{Action, Fetcher, FetcherSettings, Key, Logs, Position, Step, StepError};
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
 use tokio::sync::Notify;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
 use crate::partition::{Cut, Partition, now};
-use crate::partitions::Partitions;
+use crate::partitions::{Partitions, Truncation};
 use crate::task;
 use crate::throttle::Throttle;
 
@@ -70,9 +70,11 @@ impl Fetching {
         self.state().is_over
     }
 
-    /// Whether the partition is followed in `epoch` already.
-    pub(super) fn follows(&self, key: Key, epoch: LeaderEpoch) -> bool {
-        self.state().fetcher.follows(key, epoch)
+    /// Whether the partition is followed in `epoch` already. A log that was opened again is another partition.
+    pub(super) fn follows(&self, key: Key, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+        let state = self.state();
+        state.fetcher.follows(key, epoch)
+            && state.targets.partitions.get(&key).is_some_and(|it| Arc::ptr_eq(it, partition))
     }
 
     pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
@@ -188,47 +190,56 @@ impl Fetching {
         self.do_steps(steps, partitions);
     }
 
-    /// Cuts come first: the recovery points must be written down before anything is appended.
     fn do_steps(&self, steps: Vec<Step>, partitions: &Partitions) {
-        let (appends, cuts): (Vec<_>, Vec<_>) =
-            steps.into_iter().partition(|step| matches!(step.action, Action::Append(_)));
-        if !cuts.is_empty() {
-            task::block_in_place(|| {
-                cuts.into_iter().for_each(|step| self.do_step(step));
-                if let Err(error) = partitions.note_recovery_points() {
-                    tracing::error!(%error, "cannot write recovery points");
+        let (mut truncations, mut appends) = (Vec::new(), Vec::new());
+        for Step { key, leader_epoch, action } in steps {
+            let Some(partition) = self.state().targets.partitions.get(&key).cloned() else {
+                self.state().fetcher.on_position(now(), (key, leader_epoch), Err(StepError::Failed));
+                continue;
+            };
+            match action {
+                Action::Diverged(leader) => {
+                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::Diverged(leader) })
                 }
-            });
+                Action::Truncate(offset) => {
+                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::At(offset) })
+                }
+                Action::Restart(offset) => {
+                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::All(offset) })
+                }
+                Action::Append(fetched) => appends.push((partition, leader_epoch, fetched)),
+            }
         }
-        let may_wait = self.may_wait_for_disk(&appends);
-        let append = || appends.into_iter().for_each(|step| self.do_step(step));
-        if may_wait { task::block_in_place(append) } else { append() }
-    }
-
-    fn may_wait_for_disk(&self, appends: &[Step]) -> bool {
-        let partitions = &self.state().targets.partitions;
-        appends.iter().filter_map(|step| partitions.get(&step.key)).any(|partition| partition.syncs_appends())
-    }
-
-    fn do_step(&self, Step { key, leader_epoch, action }: Step) {
-        let (partition, throttle) = {
-            let targets = &self.state().targets;
-            (targets.partitions.get(&key).cloned(), targets.throttle.clone())
-        };
-        let cut = |partition: &Partition, cut| partition.cut(leader_epoch, cut);
-        let position = match (partition, action) {
-            (None, _) => Err(StepError::Failed),
-            (Some(partition), Action::Diverged(leader)) => cut(&partition, Cut::Diverged(leader)),
-            (Some(partition), Action::Truncate(offset)) => cut(&partition, Cut::At(offset)),
-            (Some(partition), Action::Restart(offset)) => cut(&partition, Cut::All(offset)),
-            (Some(partition), Action::Append(fetched)) => {
+        if !truncations.is_empty() {
+            let positions = task::block_in_place(|| partitions.truncate(&truncations));
+            for (truncation, position) in truncations.iter().zip(positions) {
+                self.on_position(&truncation.partition, truncation.leader_epoch, position);
+            }
+        }
+        let may_wait_for_disk = appends.iter().any(|(partition, ..)| partition.syncs_appends());
+        let append = || {
+            for (partition, leader_epoch, fetched) in appends {
                 if partition.is_throttled_follower() {
-                    throttle.record(fetched.records.len());
+                    self.state().targets.throttle.record(fetched.records.len());
                 }
-                partition.append_fetched(fetched, leader_epoch)
+                self.on_position(&partition, leader_epoch, partition.append_fetched(fetched, leader_epoch));
             }
         };
-        self.state().fetcher.on_position(now(), (key, leader_epoch), position);
+        if may_wait_for_disk { task::block_in_place(append) } else { append() }
+    }
+
+    /// The result of a log that was closed meanwhile says nothing about the one that replaced it.
+    fn on_position(
+        &self,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        position: Result<Position, StepError>,
+    ) {
+        let (key, mut state) =
+            (Key { topic_id: partition.topic_id, partition: partition.index }, self.state());
+        if state.targets.partitions.get(&key).is_none_or(|it| Arc::ptr_eq(it, partition)) {
+            state.fetcher.on_position(now(), (key, epoch), position);
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use milena_core::partition::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, plan_cleaning};
 use milena_protocol::{Offset, Timestamp};
-use milena_storage::{CleanRules, LastBatch, Pace, StorageError};
+use milena_storage::{CleanRules, LastBatch, Log, Pace, StorageError};
 
-use super::{Partition, now};
+use super::{Failure, Partition, now};
 
 /// How far compaction got.
 #[derive(Debug)]
@@ -92,9 +92,12 @@ impl Partition {
     }
 
     /// What there is to clean now.
-    pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, StorageError> {
+    pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, Failure> {
         let config = self.config.load();
-        let is_out = self.is_uncleanable() || self.is_claimed() || self.future_dir().is_some();
+        let is_out = self.is_uncleanable()
+            || self.is_claimed()
+            || self.close_cause().is_some()
+            || self.future_dir().is_some();
         if !config.cleanup_compact || is_out {
             return Ok(None);
         }
@@ -104,7 +107,9 @@ impl Partition {
             lag_ms_max: config.max_compaction_lag_ms,
         };
         let facts = LogFacts {
-            segments: &self.segment_facts(&policy)?,
+            segments: &self
+                .segment_facts(&policy)
+                .map_err(|error| self.cleaning_failed(&self.log(), &error))?,
             start_offset: self.log().start_offset(),
             end_offset: self.log().end_offset(),
             stable_offset: self.progress().last_stable_offset,
@@ -133,7 +138,7 @@ impl Partition {
 
     /// Makes durable what is to be cleaned. The recovery point must be noted before the cleaning, for nobody could tell a
     /// loss from a hole afterwards.
-    pub(crate) fn prepare_cleaning(&self) -> Result<(), StorageError> {
+    pub(crate) fn prepare_cleaning(&self) -> Result<(), Failure> {
         self.flush()
     }
 
@@ -143,7 +148,7 @@ impl Partition {
         plan: &CleaningPlan,
         limits: TableLimits,
         pace: &mut Pace<'_>,
-    ) -> Result<Option<Compacted>, StorageError> {
+    ) -> Result<Option<Compacted>, Failure> {
         // A copy may hold values whose tombstones would be gone before it gets there.
         if self.future_dir().is_some() {
             return Ok(None);
@@ -153,33 +158,54 @@ impl Partition {
         if !log.segments().iter().any(|segment| segment.base_offset == plan.dirty.end) {
             return Ok(None);
         }
+        match self.clean_groups(&log, plan, limits, pace) {
+            Err(StorageError::Interrupted { .. }) => Ok(None),
+            done => done.map_err(|error| self.cleaning_failed(&log, &error)),
+        }
+    }
+
+    /// An error that leaves the log open and does not pass by itself would recur in every cleaning.
+    fn cleaning_failed(&self, log: &Log, error: &StorageError) -> Failure {
+        let failure = self.handle(log, error);
+        if failure == Failure::Undone && !error.is_transient() {
+            self.give_up_cleaning();
+            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "log is not compacted until it is opened again");
+        }
+        failure
+    }
+
+    fn clean_groups(
+        &self,
+        log: &Log,
+        plan: &CleaningPlan,
+        limits: TableLimits,
+        pace: &mut Pace<'_>,
+    ) -> Result<Option<Compacted>, StorageError> {
         let mut cleaning = log.cleaning(plan.dirty.clone(), self.clean_rules(limits), pace)?;
         let (end, keys) = (cleaning.end_offset(), cleaning.key_count());
         let mut done = Compacted { end, keys, bytes_before: 0, bytes_after: 0 };
         let mut next = cleaning.next_group();
         while let Some(group) = next {
             next = cleaning.next_group();
-            let Some(mut cleaned) = self.in_folder(|| self.log().begin_cleaned(&group))? else {
+            let Some(mut cleaned) = self.in_folder(|| log.begin_cleaned(&group))? else {
                 return Ok(None);
             };
-            let filled = cleaning.fill(&group, &mut cleaned, pace);
-            if let Err(error) = filled.and_then(|()| self.in_folder(|| cleaned.write_indexes(&self.log()))) {
-                // What cannot be removed now is when the log is opened again.
-                let _ = self.in_folder(|| self.log().discard(&cleaned));
+            if let Err(error) = cleaning.fill(&group, &mut cleaned, pace) {
+                self.in_folder(|| log.discard(&group))?;
                 return Err(error);
             }
+            let (after, before) = cleaned.sizes();
             let swapped = self.in_folder(|| {
-                let is_swapped = self.log().swap(&cleaned)?;
+                let is_swapped = log.swap(cleaned)?;
                 if is_swapped && next.is_none() {
                     // A cut moves it back, and waits for the folder until then.
                     self.compaction.cleaned_to.store(end.0, Ordering::Release);
                 }
-                Ok(is_swapped)
+                Ok::<_, StorageError>(is_swapped)
             });
-            if swapped.inspect_err(|_| self.give_up_cleaning())? != Some(true) {
+            if swapped? != Some(true) {
                 return Ok(None);
             }
-            let (after, before) = cleaned.sizes();
             (done.bytes_after, done.bytes_before) = (done.bytes_after + after, done.bytes_before + before);
         }
         Ok(Some(done))
@@ -201,10 +227,7 @@ impl Partition {
     }
 
     /// Does something with names in the log's folder, unless they belong to another log by now.
-    pub(super) fn in_folder<T>(
-        &self,
-        work: impl FnOnce() -> Result<T, StorageError>,
-    ) -> Result<Option<T>, StorageError> {
+    pub(super) fn in_folder<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         if *is_retired { Ok(None) } else { work().map(Some) }
     }

@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering;
 
 use milena_core::partition::Replica;
 use milena_protocol::{ErrorCode, Timestamp};
-use milena_storage::StorageError;
+use milena_storage::Log;
 
-use super::{Appended, Partition, Progress, now};
+use super::{Appended, Failure, Partition, Progress, now};
 use crate::task;
 
 impl Partition {
@@ -51,7 +51,7 @@ impl Partition {
     }
 
     /// Makes finished segments durable; the active one too where `flush.ms` asks for it or somebody waits still.
-    pub(crate) fn flush_if_old(&self) -> Result<(), StorageError> {
+    pub(crate) fn flush_if_old(&self) -> Result<(), Failure> {
         let flushed_at = Timestamp(self.flushed_at.load(Ordering::Relaxed));
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
         // A checkpoint may have made durable what waits.
@@ -82,8 +82,8 @@ impl Partition {
         }
     }
 
-    pub(crate) fn flush(&self) -> Result<(), StorageError> {
-        self.synced(self.log().flush())?;
+    pub(crate) fn flush(&self) -> Result<(), Failure> {
+        self.change_log(Log::flush)?;
         let mut state = self.lock();
         if state.held_from().is_some() {
             state.release(self.log().durable_end(), now());
@@ -91,16 +91,5 @@ impl Partition {
         }
         self.flushed_at.store(now().0, Ordering::Relaxed);
         Ok(())
-    }
-
-    /// Fails the directory and those who wait, where a sync failed.
-    pub(super) fn synced(&self, result: Result<(), StorageError>) -> Result<(), StorageError> {
-        if let Err(error) = &result {
-            self.storage_failed(error);
-            if self.dir.load().health.check_read().is_err() {
-                self.progress.send_modify(|progress| progress.has_failed = true);
-            }
-        }
-        result
     }
 }

@@ -10,10 +10,9 @@ use milena_core::follower::{Fetched, Position, StepError};
 use milena_core::partition::Replica;
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
-use milena_storage::{Placed, StorageError};
+use milena_storage::{Log, Placed, StorageError};
 
-use super::open::{note_end, restore_producers};
-use super::{Partition, now};
+use super::{Failure, Partition, now, producers};
 
 /// How a log is cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,16 +59,15 @@ impl Partition {
         let appended = self.append_unsynced(fetched, epoch);
         // A refusal says how far the log goes, too.
         let is_due = self.log().end_offset() - self.log().durable_end() >= self.config.load().flush_messages;
-        if is_due && self.flush().is_err() {
+        if is_due && let Err(failure) = self.flush() {
             let last_epoch = self.log().epoch_of(offset + -1).unwrap_or(LeaderEpoch::NONE);
-            return Err(self.put_off(Position { log_end: offset, last_epoch }));
+            return Err(step_error(failure, Position { log_end: offset, last_epoch }));
         }
         appended
     }
 
     fn append_unsynced(&self, fetched: Fetched, epoch: LeaderEpoch) -> Result<Position, StepError> {
         let batches = whole_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
-        let segment_bytes = usize::try_from(self.config.load().segment_bytes).unwrap_or(usize::MAX);
         let mut state = self.lock();
         state.check_follower(epoch).map_err(|_| self.refused())?;
         self.dir.load().health.check_read().map_err(|_| StepError::Failed)?;
@@ -79,16 +77,13 @@ impl Partition {
                 return Err(self.refused());
             }
         }
-        let mut groups = groups(batches, segment_bytes);
-        let appended = groups.try_for_each(|group| self.append_group(&mut state, &group));
+        let mut groups = groups(batches, self.segment_bytes());
+        let appended = groups.try_for_each(|group| self.write(&mut state, &placed(&group), false, now()));
         state.learn_high_watermark(fetched.high_watermark);
         let start = fetched.log_start.min(state.high_watermark());
         self.publish(&state);
         drop(state);
-        appended.map_err(|error| {
-            self.storage_failed(&error);
-            self.refused()
-        })?;
+        appended.map_err(|failure| step_error(failure, self.position()))?;
         if start > self.log().start_offset() {
             self.move_start(start).map_err(|_| self.refused())?;
         }
@@ -99,80 +94,58 @@ impl Partition {
         StepError::Refused(self.position())
     }
 
-    /// After an error of the disk: it may go better later, unless the directory failed.
-    fn put_off(&self, position: Position) -> StepError {
-        let is_lost = self.dir.load().health.check_read().is_err();
-        if is_lost { StepError::Failed } else { StepError::Refused(position) }
-    }
-
-    /// Appends in one write.
-    fn append_group<'a>(&self, state: &mut Replica, batches: &'a [RecordBatch]) -> Result<(), StorageError> {
-        let placed = |batch: &'a RecordBatch| Placed {
-            batch,
-            base_offset: batch.header().base_offset,
-            leader_epoch: batch.header().leader_epoch,
-        };
-        let now = now();
-        let appended = self.log().append_copied(&batches.iter().map(placed).collect::<Vec<_>>(), now)?;
-        if let Some(offset) = appended.rolled_at {
-            self.write_snapshot(state, offset);
-        }
-        // All of them are in the log, whatever becomes of the index of aborted transactions.
-        let replay = |batch: &RecordBatch| Some((*batch.header(), state.replay(batch.header(), now)?));
-        let ended: Vec<_> = batches.iter().filter_map(replay).collect();
-        ended.into_iter().try_for_each(|(header, ended)| note_end(&self.log(), state, &header, ended))
-    }
-
     fn damaged(&self, error: &BatchError) -> StepError {
         tracing::error!(topic = %self.topic, partition = self.index.0, %error, "the leader sent damaged records");
         self.refused()
     }
 
-    /// Cuts the log off as follower of the leader of `epoch`. The recovery point moves back: it must be written down
-    /// before the next append. Blocks.
+    /// Resolves `cut` to an offset. Returns it with the log end offset after it, to which the caller lowers the checkpoints
+    /// before it calls [`Partition::cut`].
+    pub(crate) fn plan_cut(&self, epoch: LeaderEpoch, cut: Cut) -> Result<(Cut, Offset), StepError> {
+        let state = self.lock();
+        state.check_follower(epoch).map_err(|_| self.refused())?;
+        let offset = self.place_of(cut, state.high_watermark());
+        if let Cut::All(_) = cut {
+            return Ok((cut, offset));
+        }
+        let end = self.change_log(|log| log.end_after_truncation(offset));
+        Ok((Cut::At(offset), end.map_err(|failure| step_error(failure, self.position()))?))
+    }
+
+    /// Truncates the log as follower of the leader of `epoch`. Blocks.
     pub(crate) fn cut(&self, epoch: LeaderEpoch, cut: Cut) -> Result<Position, StepError> {
         let done = self.in_folder(|| {
             let mut state = self.lock();
             if state.check_follower(epoch).is_err() {
                 return Ok(Err(self.refused()));
             }
-            let from = self.log().end_offset();
-            let done = self.cut_log(cut, state.high_watermark());
-            if !matches!(done, Ok(false)) {
-                let restored = self.take_in_cut(&mut state);
-                let (to, epoch, high_watermark) = (state.log_end().0, epoch.0, state.high_watermark().0);
-                tracing::info!(topic = %self.topic, partition = self.index.0, epoch, from = from.0, to, high_watermark, "cut the log off where the leader's parts from it");
-                restored?;
-            }
-            done.map(|_| Ok(self.position()))
+            self.change_log(|log| self.truncate(log, &mut state, cut)).map(|()| Ok(self.position()))
         });
-        match done {
-            Ok(Some(position)) => position,
-            Ok(None) => Err(StepError::Failed),
-            Err(error) => {
-                self.storage_failed(&error);
-                Err(self.put_off(self.position()))
-            }
-        }
+        done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
 
-    /// Yields whether anything was cut off.
-    fn cut_log(&self, cut: Cut, high_watermark: Offset) -> Result<bool, StorageError> {
-        match cut {
-            Cut::All(offset) => self.log().truncate_fully(offset).map(|()| true),
-            cut => self.log().truncate_to(self.place_of(cut, high_watermark)),
+    fn truncate(&self, log: &Log, state: &mut Replica, cut: Cut) -> Result<(), StorageError> {
+        let (from, offset) = (log.end_offset(), self.place_of(cut, state.high_watermark()));
+        let end = if cut == Cut::All(offset) { offset } else { log.end_after_truncation(offset)? };
+        let truncated = match cut {
+            Cut::All(_) => log.truncate_fully(offset).map(|()| true),
+            _ => log.truncate_to(offset),
+        };
+        if !matches!(truncated, Ok(true)) && !log.is_closed() {
+            return truncated.map(drop);
         }
-    }
-
-    /// The log was cut off, maybe by less than was wanted: what was known of the rest is forgotten.
-    fn take_in_cut(&self, state: &mut Replica) -> Result<(), StorageError> {
-        state.truncated(self.log().end_offset());
-        // What the leader has deleted was committed.
-        state.learn_high_watermark(self.log().start_offset());
-        let restored = restore_producers(&self.log(), state, now());
-        self.cut_future();
-        self.compaction.cut_at(self.log().end_offset());
+        // The next recovery of a closed log must not miss these records either.
+        state.truncated(end);
+        self.compaction.cut_at(end);
+        let restored = truncated.and_then(|_| {
+            // The records that the leader has deleted were committed.
+            state.learn_high_watermark(log.start_offset());
+            self.cut_future();
+            producers::restore(log, state, now()).inspect_err(|_| log.abandon())
+        });
         self.publish(state);
+        let (epoch, high_watermark) = (state.leader_epoch().0, state.high_watermark().0);
+        tracing::info!(topic = %self.topic, partition = self.index.0, epoch, from = from.0, to = end.0, high_watermark, "truncated log to follow the leader");
         restored
     }
 
@@ -190,6 +163,23 @@ impl Partition {
             Cut::Unproven => log_end,
         }
     }
+}
+
+/// An undone step is tried again from `position`.
+fn step_error(failure: Failure, position: Position) -> StepError {
+    match failure {
+        Failure::Undone => StepError::Refused(position),
+        Failure::Closed => StepError::Failed,
+    }
+}
+
+/// The batches of another log at the offsets that they have there.
+pub(super) fn placed(batches: &[RecordBatch]) -> Vec<Placed<'_>> {
+    let place = |batch| {
+        let header = RecordBatch::header(batch);
+        Placed { batch, base_offset: header.base_offset, leader_epoch: header.leader_epoch }
+    };
+    batches.iter().map(place).collect()
 }
 
 /// What the leader of `epoch`, or one before it, wrote. A last batch that is cut off by the size of the answer is left out.
@@ -211,12 +201,19 @@ fn whole_batches(records: Records, epoch: LeaderEpoch) -> Result<Vec<RecordBatch
 }
 
 /// Neighbours that fit a segment together.
-fn groups(batches: Vec<RecordBatch>, segment_bytes: usize) -> impl Iterator<Item = Vec<RecordBatch>> {
+pub(super) fn groups(
+    batches: Vec<RecordBatch>,
+    segment_bytes: usize,
+) -> impl Iterator<Item = Vec<RecordBatch>> {
     let mut left = VecDeque::from(batches);
     std::iter::from_fn(move || {
         let mut group = vec![left.pop_front()?];
         let mut bytes = group[0].size_bytes();
-        while let Some(next) = left.pop_front_if(|next| bytes + next.size_bytes() <= segment_bytes) {
+        let end_max = group[0].header().base_offset.0.saturating_add(i32::MAX.into());
+        let fits = |next: &RecordBatch, bytes| {
+            bytes + next.size_bytes() <= segment_bytes && next.header().next_offset().0 <= end_max
+        };
+        while let Some(next) = left.pop_front_if(|next| fits(next, bytes)) {
             bytes += next.size_bytes();
             group.push(next);
         }

@@ -5,25 +5,26 @@
 //! |---|---|---|
 //! | begin: the copy is opened in a folder `<topic>-<partition>.<unique>-future` | AlterReplicaLogDirs, the start | the copy |
 //! | copy: some batches go over as they are | a mover | the copy |
-//! | cut: what is cut off the log is cut off the copy, or the copy begins anew | a follower | the log, the copy |
+//! | cut: the copy is truncated like the log, or closed | a follower | the log, the copy |
 //! | promote: the folder of the copy gets the name of the log's | a mover | the right to compact, the folder, the log, the copy |
 //!
 //! A log is not cleaned while there is a copy of it, and nothing is copied while a cleaning ends that began before.
 //!
-//! The producers, the high watermark and the followers of a leader are those of the partition; a promotion leaves them.
-//! Who reads the former log meanwhile may find its files gone, which it is told as KAFKA_STORAGE_ERROR.
+//! The copy is a log of its own: it derives its indexes and its producer state from the batches. The producers, the high
+//! watermark and the followers of the partition stay as they are at the promotion. A closed copy ends the move.
 //!
 //! Source: `ReplicaAlterLogDirsThread` and `Partition.maybeReplaceCurrentWithFutureReplica` of Apache Kafka.
 
 use std::path::Path;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
+use milena_core::partition::Replica;
 use milena_protocol::Uuid;
 use milena_protocol::records::{RecordBatch, batches};
-use milena_storage::{Disk, Log, Opening, Placed, ReadLimits, StorageError, dir};
+use milena_storage::{Disk, Log, Opening, ReadLimits, StorageError, dir};
 
-use super::open::entries;
-use super::{Partition, log_config, now};
+use super::follow::{groups, placed};
+use super::{Partition, ReplicaProducers, log_config, now, producers, replica_rules};
 use crate::partitions::LogDir;
 
 /// Bytes that one step copies.
@@ -33,8 +34,8 @@ const STEP_BYTES: usize = 1 << 20;
 pub(super) struct Future {
     log: Log,
     dir: Arc<LogDir>,
-    /// It could not be cut where the log was: it begins anew.
-    is_wrong: bool,
+    /// The producer state at the end of the copy, for its snapshots.
+    state: Replica,
 }
 
 /// What a step came to.
@@ -65,17 +66,39 @@ impl Partition {
         folder: &Path,
     ) -> Result<(), StorageError> {
         let mut future = self.future();
+        let is_resumed = dir::read_topic_id(&**disk, folder)? == Some(self.topic_id);
         let opening = Opening {
             clean: true,
             start_offset: Some(self.log().start_offset()),
             now: now(),
             may_have_gaps: true,
+            // An earlier version can have left out aborts.
+            rebuilds_aborted_index: is_resumed,
             ..Opening::default()
         };
-        let log = Log::open(disk.clone(), folder, log_config(&self.config.load()), opening)?;
-        dir::write_topic_id(&**disk, folder, self.topic_id)?;
-        *future = Some(Future { log, dir: home.clone(), is_wrong: false });
+        let config = self.config.load();
+        let log = Log::open(disk.clone(), folder, log_config(&config), opening)?;
+        if !is_resumed {
+            dir::write_topic_id(&**disk, folder, self.topic_id)?;
+        }
+        if log.end_offset() > self.log().end_offset() {
+            log.truncate_fully(self.log().start_offset())?;
+        }
+        let state = Replica::new(self.node_id, log.end_offset(), replica_rules(&config, self.lag_ms_max));
+        let mut copy = Future { log, dir: home.clone(), state };
+        copy.restore_producers()?;
+        *future = Some(copy);
         Ok(())
+    }
+
+    /// Whether the move cannot continue, because its copy is closed.
+    pub(crate) fn is_future_closed(&self) -> bool {
+        self.future().as_ref().is_some_and(|future| future.log.is_closed())
+    }
+
+    /// Prepares the copy for a clean shutdown, as [`Partition::close`] does for the log.
+    pub(crate) fn close_future(&self) -> Result<(), StorageError> {
+        self.future().as_ref().map_or(Ok(()), |future| future.log.finish())
     }
 
     /// The directory of the copy.
@@ -104,12 +127,12 @@ impl Partition {
         let mut guard = self.future();
         let Some(future) = guard.as_mut().filter(|_| !self.is_claimed()) else { return Ok(Step::Idle) };
         let log = self.log();
-        let end = log.end_offset();
+        let (end, segment_bytes) = (log.end_offset(), self.segment_bytes());
         if future.must_begin_anew(&log) {
             future.log.truncate_fully(log.start_offset())?;
-            future.is_wrong = false;
+            future.restore_producers()?;
         }
-        let copied = match future.copy_step(&log) {
+        let copied = match future.copy_step(&log, segment_bytes) {
             // What came next was deleted meanwhile.
             Err(StorageError::OutOfRange { .. }) if future.must_begin_anew(&log) => {
                 return Ok(Step::Copied(0));
@@ -129,9 +152,10 @@ impl Partition {
         } else {
             future.log.truncate_to(end).map(drop)
         };
-        if let Err(error) = cut {
-            tracing::warn!(topic = %self.topic, partition = self.index.0, %error, "a copy of the log begins anew");
-            future.is_wrong = true;
+        if let Err(error) = cut.and_then(|()| future.restore_producers()) {
+            future.log.abandon();
+            future.dir.health.report(&error);
+            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "cannot truncate the copy of a log; closing it");
         }
     }
 
@@ -148,54 +172,70 @@ impl Partition {
         }
         let Some(_claim) = self.claim() else { return Ok(None) };
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
-        let state = self.lock();
+        let mut state = self.lock();
         let mut guard = self.future();
-        let (Some(future), former) = (guard.as_ref(), self.log.load_full()) else { return Ok(None) };
-        if *is_retired || future.must_begin_anew(&former) {
+        let (Some(future), former) = (guard.as_mut(), self.log.load_full()) else { return Ok(None) };
+        if *is_retired || self.close_cause().is_some() || future.must_begin_anew(&former) {
             return Ok(None);
         }
         // Where records come all the time, the copy holds all of them only while nobody can append.
-        future.copy_step(&former)?;
+        future.copy_step(&former, self.segment_bytes())?;
         if future.log.end_offset() != former.end_offset() {
             return Ok(None);
         }
         future.log.advance_start(former.start_offset())?;
-        future.log.write_producer_snapshot(future.log.end_offset(), &entries(&state))?;
+        future.log.write_snapshot(&ReplicaProducers::new(&mut state, now()))?;
         future.log.close()?;
-        let log = self.reopen(disk, future, &former)?;
-        let home = self.dir.swap(future.dir.clone());
+        let home = self.dir();
+        let log = self.exchange_folders(disk, future, &former, &home.folder.join(renamed))?;
+        self.dir.store(future.dir.clone());
         self.log.store(Arc::new(log));
         *guard = None;
         former.retire();
-        let renamed = home.folder.join(renamed);
-        if let Err(source) = disk.rename(former.folder(), &renamed) {
-            // The next start finds two, of which the record names the other.
-            home.health.report(&StorageError::Io { action: "rename", path: renamed, source });
-        }
         self.publish(&state);
         Ok(Some(home))
     }
 
-    /// Gives the folder of the copy the name of the log's, and opens it there; or leaves it as it is.
-    fn reopen(&self, disk: &Arc<dyn Disk>, future: &Future, former: &Log) -> Result<Log, StorageError> {
-        let name = former.folder().file_name().unwrap_or_default();
-        let (from, to) = (future.log.folder(), future.dir.folder.join(name));
-        let moved = |source| StorageError::Io { action: "rename", path: to.clone(), source };
-        disk.rename(from, &to).map_err(moved)?;
-        disk.sync_dir(&future.dir.folder).map_err(moved)?;
+    /// Gives the copy the name of the log, opens it there, and renames the log to `deleted`. After an error both have their
+    /// earlier names. A crash in between leaves two logs, and the metadata names the directory of the copy.
+    fn exchange_folders(
+        &self,
+        disk: &Arc<dyn Disk>,
+        future: &Future,
+        former: &Log,
+        deleted: &Path,
+    ) -> Result<Log, StorageError> {
+        let failed = |action, path: &Path, source| StorageError::Io { action, path: path.to_owned(), source };
+        let rename =
+            |from: &Path, to: &Path| disk.rename(from, to).map_err(|source| failed("rename", from, source));
+        let (copy, target) = (future.log.folder(), future.dir.folder.join(self.key.to_string()));
         let opening = Opening {
             clean: true,
             recovery_point: Some(former.end_offset()),
             start_offset: Some(former.start_offset()),
+            size_bytes: Some(future.log.size_bytes()),
             now: now(),
             may_have_gaps: true,
             ..Opening::default()
         };
-        let opened = Log::open(disk.clone(), &to, log_config(&self.config.load()), opening);
-        if opened.is_err() && disk.rename(&to, from).is_err() {
-            future.dir.health.fail("a log that took its place there cannot be opened");
-        }
-        opened
+        rename(copy, &target)?;
+        let exchange = || {
+            disk.sync_dir(&future.dir.folder)
+                .map_err(|source| failed("sync folder", &future.dir.folder, source))?;
+            let log = Log::open(disk.clone(), &target, log_config(&self.config.load()), opening)?;
+            log.replay(&mut ())?;
+            rename(former.folder(), deleted).map(|()| log)
+        };
+        exchange().inspect_err(|_| {
+            if let Err(error) = rename(&target, copy) {
+                future.log.abandon();
+                future.dir.health.fail(&error.to_string());
+            }
+        })
+    }
+
+    pub(super) fn segment_bytes(&self) -> usize {
+        usize::try_from(self.config.load().segment_bytes).unwrap_or(usize::MAX)
     }
 
     fn future(&self) -> MutexGuard<'_, Option<Future>> {
@@ -206,11 +246,17 @@ impl Partition {
 impl Future {
     /// Whether what is there does not lead to anything in `log`.
     fn must_begin_anew(&self, log: &Log) -> bool {
-        self.is_wrong || self.log.end_offset() < log.start_offset()
+        self.log.end_offset() < log.start_offset()
+    }
+
+    fn restore_producers(&mut self) -> Result<(), StorageError> {
+        self.state.truncated(self.log.end_offset());
+        self.state.learn_high_watermark(self.log.end_offset());
+        producers::restore(&self.log, &mut self.state, now())
     }
 
     /// Copies what follows in `log`: at most [`STEP_BYTES`], but at least a batch. Yields the bytes.
-    fn copy_step(&self, log: &Log) -> Result<usize, StorageError> {
+    fn copy_step(&mut self, log: &Log, segment_bytes: usize) -> Result<usize, StorageError> {
         let (from, end) = (self.log.end_offset(), log.end_offset());
         if from >= end {
             return Ok(0);
@@ -220,23 +266,22 @@ impl Future {
         let bytes =
             bytes.map_err(|source| StorageError::Io { action: "read", path: log.folder().into(), source })?;
         let copied = bytes.len();
-        for batch in batches(bytes).map_while(Result::ok) {
-            if batch.header().next_offset() > from {
-                self.append(&batch)?;
-            }
+        let checked = batches(bytes).map(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batch)));
+        let checked: Vec<RecordBatch> =
+            checked.collect::<Result<_, _>>().map_err(|error| StorageError::Corrupt {
+                path: log.folder().into(),
+                position: 0,
+                reason: format!("a batch from offset {from} on: {error}"),
+            })?;
+        for group in groups(checked, segment_bytes) {
+            self.log.append_copied(
+                &placed(&group),
+                now(),
+                &mut ReplicaProducers::new(&mut self.state, now()),
+            )?;
+            self.state.learn_high_watermark(self.log.end_offset());
         }
-        for aborted in log.aborted_transactions(from, self.log.end_offset())? {
-            if (from..self.log.end_offset()).contains(&aborted.last_offset) {
-                self.log.append_aborted(&aborted)?;
-            }
-        }
-        Ok(if self.log.end_offset() > from { copied } else { 0 })
-    }
-
-    fn append(&self, batch: &RecordBatch) -> Result<(), StorageError> {
-        let header = batch.header();
-        let (base_offset, leader_epoch) = (header.base_offset, header.leader_epoch);
-        self.log.append_copied(&[Placed { batch, base_offset, leader_epoch }], now()).map(|_| ())
+        Ok(copied)
     }
 }
 

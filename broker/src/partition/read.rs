@@ -1,7 +1,7 @@
 //! Reads of a partition: batches for consumers and coordinators, offsets by time.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, Records, Timestamp};
-use milena_storage::{ReadLimits, StorageError};
+use milena_storage::{ReadLimits, TimestampedOffset};
 
 use milena_core::partition::check_leader;
 
@@ -72,7 +72,11 @@ impl Partition {
     /// Reads batches. Never waits for an append.
     pub(crate) fn read(&self, request: &ReadRequest) -> Result<Read, ErrorCode> {
         self.dir.load().health.check_read()?;
+        // The progress comes first: the log that is loaded after it has the aborts of every transaction that it calls stable.
         let progress = self.progress();
+        if progress.has_failed {
+            return Err(ErrorCode::KafkaStorageError);
+        }
         self.check_reader(request.current_leader_epoch, request.leader_only)?;
         let read = Read {
             records: Records::EMPTY,
@@ -97,13 +101,12 @@ impl Partition {
             bytes_max: request.bytes_max,
             at_least_one: request.at_least_one,
         };
-        let records = self.log().read(request.offset, limits).map_err(|error| self.read_failed(&error))?;
+        let (records, aborted) = self.read_log(|log| match request.isolation {
+            Isolation::Committed => log.read_committed(request.offset, limits),
+            Isolation::LogEnd | Isolation::Uncommitted => Ok((log.read(request.offset, limits)?, Vec::new())),
+        })?;
+        let aborted = aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
         let ends_early = !records.is_empty() && request.offset < self.log().active_base_offset();
-        let aborted = if request.isolation == Isolation::Committed && !records.is_empty() {
-            self.aborted(request.offset, records.len()).map_err(|error| self.read_failed(&error))?
-        } else {
-            Vec::new()
-        };
         Ok(Read { records, aborted, ends_early, ..read })
     }
 
@@ -112,16 +115,6 @@ impl Partition {
         let progress = self.progress();
         let answers = progress.is_leader || progress.is_follower && !leader_only;
         check_leader(believed, progress.leader_epoch, answers)
-    }
-
-    /// The aborted transactions among the records of a read.
-    fn aborted(&self, from: Offset, bytes: usize) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
-        if !self.log().has_aborted_transactions()? {
-            return Ok(Vec::new());
-        }
-        let mut aborted = self.log().aborted_transactions(from, self.log().offset_after(from, bytes)?)?;
-        aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
-        Ok(aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect())
     }
 
     /// Whether the log of a reader that ends at `offset` in `last_fetched_epoch` is a prefix of this one (KIP-595).
@@ -161,12 +154,12 @@ impl Partition {
         timestamp: Timestamp,
         end: Offset,
     ) -> Result<Option<Found>, ErrorCode> {
-        self.found(self.log().offset_for_timestamp(timestamp, end))
+        Ok(self.read_log(|log| log.offset_for_timestamp(timestamp, end))?.map(Found::from))
     }
 
     /// The first record with the largest timestamp, if it is before `end`.
     pub(crate) fn offset_of_max_timestamp(&self, end: Offset) -> Result<Option<Found>, ErrorCode> {
-        self.found(self.log().offset_of_max_timestamp(end))
+        Ok(self.read_log(|log| log.offset_of_max_timestamp(end))?.map(Found::from))
     }
 
     /// The log start.
@@ -193,23 +186,10 @@ impl Partition {
         let leader_epoch = self.log().epoch_of(offset).unwrap_or_else(|| self.progress().leader_epoch);
         Found { timestamp: Timestamp::NONE, offset, leader_epoch }
     }
+}
 
-    fn found(
-        &self,
-        found: Result<Option<milena_storage::TimestampedOffset>, StorageError>,
-    ) -> Result<Option<Found>, ErrorCode> {
-        let found = found.map_err(|error| self.read_failed(&error))?;
-        Ok(found.map(|found| Found {
-            timestamp: found.timestamp,
-            offset: found.offset,
-            leader_epoch: found.leader_epoch,
-        }))
-    }
-
-    pub(super) fn read_failed(&self, error: &StorageError) -> ErrorCode {
-        match error {
-            StorageError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            _ => self.storage_failed(error),
-        }
+impl From<TimestampedOffset> for Found {
+    fn from(TimestampedOffset { timestamp, offset, leader_epoch }: TimestampedOffset) -> Self {
+        Self { timestamp, offset, leader_epoch }
     }
 }

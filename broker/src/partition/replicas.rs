@@ -73,7 +73,7 @@ impl Partition {
         let proposal = state.fetched(&fetch, now())?;
         self.publish(&state);
         let high_watermark = state.high_watermark();
-        Ok((Read { high_watermark, last_stable_offset: state.last_stable_offset(), ..read }, proposal))
+        Ok((Read { high_watermark, last_stable_offset: self.last_stable_offset(&state), ..read }, proposal))
     }
 
     /// The ISR to ask the controller for, if followers are behind for too long.

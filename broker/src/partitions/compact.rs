@@ -1,6 +1,6 @@
 //! The log cleaner: `log.cleaner.threads` threads that clean the dirtiest compacted log, one at a time each.
 //!
-//! A log that cannot be cleaned is left alone from then on. Where cleaning ended is noted in
+//! A log whose batches cannot be cleaned is skipped until it is opened again. Where cleaning ended is noted in
 //! `cleaner-offset-checkpoint`; a crash before that repeats a cleaning, which changes nothing.
 
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use milena_core::config::broker::log;
 use milena_core::partition::{CleaningPlan, dirtiest};
-use milena_storage::StorageError;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::checkpoints::File;
 use super::{Partitions, maintain::millis};
-use crate::partition::{Compacted, Partition, TableLimits, now};
+use crate::partition::{Compacted, Failure, Partition, TableLimits, now};
 use crate::task;
 
 /// The longest pause at a time, after which a throttled cleaning looks whether it is to stop.
@@ -47,7 +47,7 @@ impl Partitions {
         }
     }
 
-    /// Cleans the log that needs it most. False where none does.
+    /// Cleans the log that needs it most. Returns false if none does or the cleaning failed, so that the caller pauses.
     pub(super) fn compact_dirtiest(&self, threads: u32, stop: &CancellationToken) -> bool {
         let may_grow = |partition: &Arc<Partition>| partition.dir().health.check_write().is_ok();
         let Some((partition, plan)) = dirtiest(self.all().into_iter().filter(may_grow).filter_map(planned))
@@ -67,7 +67,9 @@ impl Partitions {
         let mut throttle = Throttle { started: Instant::now(), bytes: 0.0, bytes_per_second };
         let started = Instant::now();
         let prepared = partition.prepare_cleaning();
-        let prepared = prepared.and_then(|()| self.note_recovery_points_in(&partition.dir()));
+        let prepared = prepared.and_then(|()| {
+            self.write_checkpoint_for(&partition, File::RecoveryPoints).map_err(|_| Failure::Undone)
+        });
         let done = prepared
             .and_then(|()| partition.compact(&plan, limits, &mut |bytes| throttle.spend(bytes, stop)));
         self.conclude(&partition, &plan, done, started.elapsed())
@@ -77,7 +79,7 @@ impl Partitions {
         &self,
         partition: &Partition,
         plan: &CleaningPlan,
-        done: Result<Option<Compacted>, StorageError>,
+        done: Result<Option<Compacted>, Failure>,
         elapsed: Duration,
     ) -> bool {
         let (topic, index, from) = (&partition.topic, partition.index.0, plan.dirty.start.0);
@@ -87,25 +89,15 @@ impl Partitions {
                 self.0.metrics.cleaner.cleaned(bytes_before, bytes_after, elapsed);
                 let elapsed_ms = elapsed.as_millis();
                 tracing::info!(%topic, partition = index, from, to = end.0, keys, bytes_before, bytes_after, elapsed_ms, "log compacted");
-                if let Err(error) = self.write_cleaner_offsets() {
-                    tracing::error!(%error, "cannot write the cleaner's offsets");
-                }
+                // With a stale cleaner offset the next start repeats the cleaning.
+                self.write_checkpoint_for(partition, File::CleanerOffsets).ok();
             }
             Ok(Some(_)) => {
                 partition.give_up_cleaning();
                 tracing::error!(%topic, partition = index, from, "not compacted any more: log.cleaner.dedupe.buffer.size has no room for the keys of one batch");
             }
-            Ok(None) | Err(StorageError::Interrupted { .. }) => {}
-            Err(error) if partition.is_gone_with(&error) => {}
-            // Once there is room it may go better, but not after a swap that has begun.
-            Err(error) if error.is_full() && !partition.is_uncleanable() => {
-                partition.dir().health.report(&error);
-            }
-            Err(error) => {
-                partition.give_up_cleaning();
-                partition.dir().health.report(&error);
-                tracing::error!(%topic, partition = index, %error, "not compacted any more until the next start");
-            }
+            Ok(None) => {}
+            Err(Failure::Undone | Failure::Closed) => return false,
         }
         true
     }
@@ -113,15 +105,7 @@ impl Partitions {
 
 /// A partition with its plan, if there is anything to clean.
 fn planned(partition: Arc<Partition>) -> Option<(Arc<Partition>, CleaningPlan)> {
-    match partition.plan_cleaning(now()) {
-        Ok(plan) => plan.map(|plan| (partition, plan)),
-        Err(error) if partition.is_gone_with(&error) => None,
-        Err(error) => {
-            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "not compacted any more until the next start");
-            partition.give_up_cleaning();
-            None
-        }
-    }
+    partition.plan_cleaning(now()).ok()?.map(|plan| (partition, plan))
 }
 
 /// Keeps to `log.cleaner.io.max.bytes.per.second`.

@@ -5,7 +5,7 @@
 //! must be seen within `log.dir.failure.timeout.ms`, or the process ends. What the directory holds is looked into by the
 //! next start.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -14,11 +14,8 @@ use futures::stream::FuturesUnordered;
 use milena_core::config::broker::log;
 use milena_protocol::Uuid;
 
-use super::checkpoints::Known;
-use super::recover::key_of;
-use super::{Hosted, HostedTopic, LogDir, Partitions};
+use super::{Hosted, LogDir, Partitions};
 use crate::lifecycle::Lifecycle;
-use crate::partition::Partition;
 use crate::quorum::QuorumHandle;
 use crate::task;
 
@@ -66,28 +63,16 @@ impl Partitions {
     /// Takes out the logs of a directory.
     pub(super) fn give_up(&self, dir: &LogDir) {
         self.0.dirs.unmark_failed(&*self.0.disk);
-        let _one = self.0.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changes = self.0.lock_changes();
         let mut hosted = Hosted::clone(&self.0.hosted.load());
-        let image = hosted.image.clone();
         let mut lost = 0;
-        for topic in image.topics() {
-            let Some(here) = hosted.by_id.get(&topic.id) else { continue };
-            let is_hit = |partition: &&Arc<Partition>| {
-                let target = partition.future_dir();
-                target.is_some_and(|target| partition.is_in(dir) || std::ptr::eq(&*target, dir))
-            };
-            here.values().filter(is_hit).for_each(|partition| self.0.cancel_move(partition));
-            let (gone, kept): (HostedTopic, HostedTopic) =
-                here.iter().map(|(index, it)| (*index, it.clone())).partition(|(_, it)| it.is_in(dir));
-            if gone.is_empty() {
-                continue;
+        for partition in self.all() {
+            if partition.is_in(dir) {
+                self.0.take_offline(&mut hosted, &partition);
+                lost += 1;
+            } else if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {
+                self.0.cancel_move(&partition);
             }
-            lost += gone.len();
-            for partition in gone.values() {
-                dir.unopened().insert(key_of(partition), Known::default());
-                partition.fail();
-            }
-            hosted.put(topic, kept);
         }
         self.0.hosted.store(Arc::new(hosted));
         if lost > 0 {

@@ -12,6 +12,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_protocol::ErrorCode;
 use milena_storage::{Disk, Open, StorageError};
@@ -43,6 +44,7 @@ const DISK_ERRORS: [Errno; 9] = [
 pub(crate) struct DirHealth {
     folder: PathBuf,
     state: watch::Sender<State>,
+    has_failed_probe: AtomicBool,
     metrics: StorageMetrics,
 }
 
@@ -56,7 +58,7 @@ enum State {
 impl DirHealth {
     pub(crate) fn new(folder: &Path, metrics: StorageMetrics) -> Self {
         let state = watch::Sender::new(State::Online);
-        Self { folder: folder.to_owned(), state, metrics }
+        Self { folder: folder.to_owned(), state, has_failed_probe: AtomicBool::new(false), metrics }
     }
 
     /// Whether logs may be read.
@@ -79,6 +81,11 @@ impl DirHealth {
         *self.state.borrow() == State::Full
     }
 
+    /// Whether the directory is full, and a probe has confirmed it.
+    pub(crate) fn stays_full(&self) -> bool {
+        self.is_full() && self.has_failed_probe.load(Ordering::Relaxed)
+    }
+
     /// Takes in an error. False where it says nothing about the directory, or the directory's state says it already;
     /// the first error that changes the state is logged here.
     pub(crate) fn report(&self, error: &StorageError) -> bool {
@@ -90,11 +97,6 @@ impl DirHealth {
     /// Takes in that the directory cannot be used, whatever its disk says.
     pub(crate) fn fail(&self, reason: &str) {
         self.enter(&State::Failed(reason.to_owned()), reason);
-    }
-
-    /// Whether an error says something about its directory.
-    pub(crate) fn is_hit_by(error: &StorageError) -> bool {
-        state_after(error).is_some()
     }
 
     fn enter(&self, state: &State, error: &str) {
@@ -125,7 +127,9 @@ impl DirHealth {
         let tried = try_write(disk, &path);
         // A file of a probe that failed takes room too.
         let removed = disk.remove_file(&path);
-        if tried.is_err() || removed.is_err() {
+        let has_failed = tried.is_err() || removed.is_err();
+        self.has_failed_probe.store(has_failed, Ordering::Relaxed);
+        if has_failed {
             return false;
         }
         let changed = self.state.send_if_modified(|known| {

@@ -1,112 +1,181 @@
-//! How a partition comes to this broker: which directory it goes to, its log, and what the controller is told of it.
+//! How a partition comes to this broker: its directory, its log, and the directory that the controller is told.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use milena_core::config::broker::server;
 use milena_core::config::effective::TopicConfig;
-use milena_core::metadata::directory::UNASSIGNED;
-use milena_core::metadata::{PartitionImage, TopicImage};
-use milena_protocol::{Offset, PartitionIndex};
-use milena_storage::{StorageError, dir};
+use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
+use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
+use milena_protocol::{NodeId, Offset, PartitionIndex};
+use milena_storage::{Opening, PartitionKey, StorageError, dir};
 
-use super::checkpoints::Known;
-use super::{Inner, LogDir, key};
+use super::checkpoints::File;
+use super::{Inner, LogDir, key, live_replica};
 use crate::partition::{Opened, Partition};
 
+/// A log to open or to create.
+pub(super) struct LogToOpen<'a> {
+    pub(super) topic: &'a TopicImage,
+    pub(super) index: PartitionIndex,
+    pub(super) config: Arc<TopicConfig>,
+    pub(super) dir: Arc<LogDir>,
+    /// `None` for a log that is new in the directory.
+    pub(super) recovery: Option<Recovery>,
+}
+
+/// How an existing log is opened. The default is the recovery after a kill.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Recovery {
+    /// A clean shutdown closed the log.
+    pub(super) is_clean: bool,
+    /// Its size at that shutdown.
+    pub(super) size_bytes: Option<u64>,
+    /// The start has already found the id of the topic in the log's directory.
+    pub(super) has_topic_id: bool,
+    /// The recovery point is ignored.
+    pub(super) checks_whole_log: bool,
+    pub(super) rebuilds_aborted_index: bool,
+}
+
+impl LogToOpen<'_> {
+    pub(super) fn key(&self) -> PartitionKey {
+        key(self.topic, self.index)
+    }
+
+    pub(super) fn assigned(&self) -> Option<&PartitionImage> {
+        self.topic.partition(self.index)
+    }
+
+    /// Whether the opened log ends below an offset that its checkpoints call committed.
+    pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
+        let checkpoints = self.dir.checkpoints();
+        let committed =
+            [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, &partition.key));
+        committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
+    }
+
+    fn opening(&self, key: &PartitionKey, recovery: Recovery) -> Opening {
+        let checkpoints = self.dir.checkpoints();
+        let recovery_point =
+            checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
+        // This broker leaves gaps between segments only below the recovery point. Apache Kafka leaves them in any compacted
+        // log, and only a power loss can take the end of a segment.
+        let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
+            || checkpoints.offset(File::CleanerOffsets, key) > recovery_point
+            || self.config.cleanup_compact && (!self.dir.may_have_holes || recovery.checks_whole_log);
+        Opening {
+            clean: recovery.is_clean,
+            recovery_point,
+            start_offset: checkpoints.offset(File::StartOffsets, key),
+            may_have_gaps,
+            size_bytes: recovery.size_bytes,
+            rebuilds_aborted_index: recovery.rebuilds_aborted_index,
+            ..Opening::default()
+        }
+    }
+}
+
 impl Inner {
-    /// Where a log goes that is not here; `None` where it may be in a directory that cannot be looked into, could not be
-    /// opened there, or is lost and must not be made yet. It counts as there from now on.
+    /// The directory for a log that is not here. `None` if the log is offline, may be in a directory that failed, or is lost
+    /// and must not be created yet. The log counts as in the directory from now on.
     pub(super) fn place(
         &self,
         topic: &TopicImage,
         (index, assigned): (PartitionIndex, &PartitionImage),
     ) -> Option<Arc<LogDir>> {
-        let key = key(topic, index);
-        if self.dirs.of_unopened(&key).is_some() || !self.may_make(&(topic.id, index), assigned) {
+        if self.offline().contains_key(&(topic.id, index)) || !self.may_make(&(topic.id, index), assigned) {
             return None;
         }
-        if let Some(dir) = self.moves.take_wish(&key) {
+        if let Some(dir) = self.moves.take_wish(&key(topic, index)) {
             dir.takes_log();
             return Some(dir);
         }
         self.dirs.place(assigned.directory(self.node_id).unwrap_or(UNASSIGNED))
     }
 
-    /// Tells the controller where a log is, unless it knows. What moves is told when it has come.
-    pub(super) fn tell_directory(&self, partition: &Partition, assigned: &PartitionImage) {
-        let id = partition.dir().id;
-        if assigned.directory(self.node_id) != Some(id) && partition.future_dir().is_none() {
-            self.assignments.submit((partition.topic_id, partition.index), id);
+    /// Reports the directory of a replica unless the metadata has it. A replica in a directory that stays full is reported
+    /// as [`CLOSED`] while another one can lead, so that it leaves its leadership and the ISR.
+    pub(super) fn report_directory(&self, image: &MetadataImage, partition: &Partition) {
+        let (id, dir) = ((partition.topic_id, partition.index), partition.dir());
+        let Some((_, assigned)) = self.assignment(image, &id) else { return };
+        let stored = assigned.directory(self.node_id);
+        let directory = match partition.future_dir() {
+            Some(target) if stored == Some(target.id) || self.moves.is_reported(&id) => target.id,
+            _ if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
+            _ => dir.id,
+        };
+        if stored != Some(directory) {
+            self.assignments.submit(id, directory);
         }
     }
 
-    pub(super) fn open_failed(
-        &self,
-        dir: &LogDir,
-        (topic, index): (&str, PartitionIndex),
-        error: &anyhow::Error,
-    ) {
-        dir.loses_log();
-        let of_storage = error.downcast_ref::<StorageError>();
-        if of_storage.is_some_and(StorageError::is_out_of_files) {
-            self.opens_later.store(true, Ordering::Relaxed);
-            tracing::warn!(topic, partition = index.0, %error, "cannot open log, trying again");
-        } else if of_storage.is_none_or(|error| !dir.health.report(error)) {
-            let error = format!("{error:#}");
-            tracing::error!(topic, partition = index.0, error, "cannot open log, it stays offline");
+    /// Whether another replica leads, or is in sync and could take over from this one.
+    pub(super) fn can_another_lead(&self, image: &MetadataImage, assigned: &PartitionImage) -> bool {
+        if assigned.leader != self.node_id {
+            return assigned.leader != NodeId::NONE;
         }
+        let mut others = assigned.isr.iter().filter(|node| **node != self.node_id);
+        others.any(|node| live_replica(image, assigned, *node).is_some_and(|broker| !broker.is_stopping))
     }
 
-    /// Opens a partition that is new here. A folder of its name can only be left from another topic.
-    pub(super) fn make_partition(
-        &self,
-        topic: &TopicImage,
-        index: PartitionIndex,
-        config: Arc<TopicConfig>,
-        dir: &Arc<LogDir>,
-    ) -> Result<Partition, ()> {
-        let made = self.open_partition((topic, index), config, Known::default(), dir);
-        made.map_err(|error| self.open_failed(dir, (&topic.name, index), &error))
-    }
-
-    /// Opens the log of a partition, or makes it. What is `known` counts only if the log is that of this topic.
-    pub(super) fn open_partition(
-        &self,
-        (topic, index): (&TopicImage, PartitionIndex),
-        config: Arc<TopicConfig>,
-        known: Known,
-        home: &Arc<LogDir>,
-    ) -> anyhow::Result<Partition> {
-        let key = key(topic, index);
+    /// Opens or creates a log. A directory of its name that belongs to another topic is set aside.
+    pub(super) fn open_partition(&self, log: &LogToOpen<'_>) -> anyhow::Result<Partition> {
+        let (key, topic, home, disk) = (log.key(), log.topic, &log.dir, &*self.disk);
         let folder = home.folder.join(key.to_string());
-        let found = dir::read_topic_id(&*self.disk, &folder)?;
+        let found = match log.recovery {
+            Some(recovery) if recovery.has_topic_id => Some(topic.id),
+            _ => dir::read_topic_id(disk, &folder)?,
+        };
         let is_other = found.is_some_and(|id| id != topic.id);
+        let recovery = log.recovery.filter(|_| !is_other);
+        if recovery.is_none() {
+            home.checkpoints().remove(&key);
+            home.write_lowered(disk, &key)?;
+        }
         if is_other {
             self.set_aside(home, &key, &folder)?;
         }
-        let known = if is_other { Known::default() } else { known };
+        let high_watermark = home.checkpoints().offset(File::HighWatermarks, &key);
         let partition = Partition::open(Opened {
             disk: &self.disk,
             folder: &folder,
             node_id: self.node_id,
             topic: topic.name.clone(),
             topic_id: topic.id,
-            index,
+            index: log.index,
             traffic: self.traffic.of(topic.id),
-            config,
-            opening: known.opening,
-            high_watermark: known.high_watermark,
+            config: log.config.clone(),
+            opening: log.opening(&key, recovery.unwrap_or_default()),
+            high_watermark,
             dir: home.clone(),
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
-            has_topic_id: found.is_some() && !is_other,
+            has_topic_id: found == Some(topic.id),
         })?;
-        // The end of the machine may have taken the line of a log that no checkpoint lists yet.
-        let is_listed = known.high_watermark.is_some() || home.were_made.contains(&(topic.id, index));
-        if found.is_none() || is_other || !is_listed {
-            home.made.add(&*self.disk, &home.folder, (topic.id, index))?;
+        // A power loss may have taken the line of a log that no checkpoint lists yet.
+        let is_listed = high_watermark.is_some() || home.were_made.contains(&(topic.id, log.index));
+        if found != Some(topic.id) || !is_listed {
+            home.made.add(disk, &home.folder, (topic.id, log.index))?;
         }
-        partition.resume_cleaning(known.cleaned_to.unwrap_or(Offset::NONE));
+        let cleaned_to = home.checkpoints().offset(File::CleanerOffsets, &key);
+        partition.resume_cleaning(
+            cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())),
+        );
+        if !log.has_lost_records(&partition) {
+            self.lower_checkpoints(&partition)?;
+        }
         Ok(partition)
+    }
+
+    /// Brings the checkpoints down to what recovery has found, before the log takes appends.
+    pub(super) fn lower_checkpoints(&self, partition: &Partition) -> Result<(), StorageError> {
+        let (dir, key) = (partition.dir(), &partition.key);
+        {
+            let mut checkpoints = dir.checkpoints();
+            checkpoints.lower(key, partition.log_end_offset());
+            if checkpoints.offset(File::RecoveryPoints, key) > Some(partition.recovery_point()) {
+                checkpoints.update(&[File::RecoveryPoints], partition);
+            }
+        }
+        dir.write_lowered(&*self.disk, key)
     }
 }

@@ -10,10 +10,10 @@
 //!
 //! Source: `LogManager` and `Partition.createLogInAssignedDirectoryId` of Apache Kafka.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::ensure;
@@ -23,9 +23,11 @@ use milena_core::config::broker::log;
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
-use milena_storage::{CleanShutdown, Disk, PartitionKey, Run, machine_has_ended};
+use milena_storage::{
+    CleanShutdown, Disk, PartitionKey, Run, StorageError, machine_has_ended, remember_power_loss,
+};
 
-use super::checkpoints::{Known, Written};
+use super::checkpoints::Checkpoints;
 use super::health::DirHealth;
 use super::made::{self, Made};
 use crate::config::{Config, LiveProperties};
@@ -48,13 +50,19 @@ pub(crate) struct LogDir {
     last_run: Option<Run>,
     /// The last run ended with the machine: logs that were made and never written to may be missing.
     lost_machine: bool,
-    pub(super) written: Written,
-    /// Logs that should be here and cannot be used.
-    unopened: Mutex<BTreeMap<PartitionKey, Known>>,
+    /// A power loss may have taken the ends of segments, before this run or before one that did not recover every log.
+    pub(super) may_have_holes: bool,
+    /// The logs that the last clean shutdown could not close.
+    pub(super) unclean_logs: BTreeSet<PartitionKey>,
+    pub(super) checkpoints: Mutex<Checkpoints>,
+    /// A log was closed after a failure, and is not offline yet.
+    pub(crate) has_closed_logs: AtomicBool,
     /// Logs that are here or are being made.
     logs: AtomicUsize,
     /// Folders of copies of logs that the start found.
     futures: Mutex<Vec<(PartitionKey, PathBuf)>>,
+    /// Partitions with a deleted copy that could not be renamed. The next start must not resume it.
+    stale_copies: Mutex<BTreeSet<PartitionKey>>,
     /// Logs that the last run noted here, and that the start did not find; `None` where the notes are gone too.
     missing: Mutex<Option<BTreeSet<PartitionKey>>>,
     /// Logs that were made since the notes were written: by this run, and by the last one.
@@ -73,10 +81,13 @@ impl LogDir {
             last_end: None,
             last_run: None,
             lost_machine: false,
-            written: Written::default(),
-            unopened: Mutex::default(),
+            may_have_holes: false,
+            unclean_logs: BTreeSet::new(),
+            checkpoints: Mutex::default(),
+            has_closed_logs: AtomicBool::new(false),
             logs: AtomicUsize::new(0),
             futures: Mutex::default(),
+            stale_copies: Mutex::default(),
             missing: Mutex::default(),
             made: Made::default(),
             were_made: BTreeSet::new(),
@@ -86,22 +97,30 @@ impl LogDir {
     fn open(directory: &Directory, disk: &dyn Disk, metrics: StorageMetrics) -> Self {
         let mut dir = Self::new(&directory.folder, directory.id.unwrap_or_default(), metrics);
         match directory.id {
-            Some(_) => match CleanShutdown::take(disk, &dir.folder) {
-                Ok(last_end) => dir.last_end = last_end,
-                Err(error) => dir.health.fail(&error.to_string()),
-            },
+            Some(_) => {
+                if let Err(error) = dir.read_last_run(disk) {
+                    dir.health.fail(&error.to_string());
+                }
+            }
             None => dir.health.fail("it could not be read at the start"),
         }
         dir.last_run = Run::read(disk, &dir.folder);
-        dir.lost_machine = dir.last_end.is_none() && machine_has_ended(disk, &dir.folder);
         if let (Some(CleanShutdown { broker_epoch }), None) = (dir.last_end, dir.last_run) {
             // The mark of the end is gone, should this process be killed before it registers.
             let run = Run { broker_epoch, registers_as: None };
             dir.last_run = run.write(disk, &dir.folder).ok().map(|()| run);
         }
-        dir.were_made = made::read(disk, &dir.folder);
         dir.was_online = dir.is_online();
         dir
+    }
+
+    fn read_last_run(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+        self.were_made = made::read(disk, &self.folder)?;
+        self.unclean_logs = CleanShutdown::unclean_logs(disk, &self.folder)?;
+        self.last_end = CleanShutdown::take(disk, &self.folder)?;
+        self.lost_machine = self.last_end.is_none() && machine_has_ended(disk, &self.folder)?;
+        self.may_have_holes = remember_power_loss(disk, &self.folder, self.lost_machine)?;
+        Ok(())
     }
 
     /// The last run as this directory knows it, if it has everything that was written.
@@ -145,8 +164,13 @@ impl LogDir {
         self.health.check_read().is_ok()
     }
 
-    pub(super) fn unopened(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, Known>> {
-        self.unopened.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Whether the last run ended with a clean shutdown that closed this log.
+    pub(super) fn was_closed(&self, key: &PartitionKey) -> bool {
+        self.last_end.is_some() && !self.unclean_logs.contains(key)
+    }
+
+    pub(super) fn stale_copies(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
+        self.stale_copies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, folder: PathBuf) {
@@ -231,11 +255,6 @@ impl LogDirs {
 
     pub(super) fn online(&self) -> impl Iterator<Item = &Arc<LogDir>> {
         self.all.iter().filter(|dir| dir.is_online())
-    }
-
-    /// The directory where a log should be that cannot be used.
-    pub(super) fn of_unopened(&self, key: &PartitionKey) -> Option<&Arc<LogDir>> {
-        self.all.iter().find(|dir| dir.unopened().contains_key(key))
     }
 
     /// Where a log goes that is in no directory which can be looked into; `None` while it may be in one that is offline.

@@ -14,17 +14,19 @@
 //! | the same, in a copy that was put back | that, or another replica counts |
 //! | another directory | all directories of this broker can be read |
 //! | [`LOST`] | always |
+//! | [`CLOSED`] or [`INCOMPLETE`] | all directories of this broker can be read |
 //! | none yet | never: no log was made |
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use milena_core::metadata::directory::{LOST, is_reserved};
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST, is_reserved};
 use milena_core::metadata::{MetadataImage, PartitionImage};
-use milena_protocol::{NodeId, PartitionIndex, TopicId};
+use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::PartitionKey;
 
-use super::{Inner, Partitions};
+use super::checkpoints::File;
+use super::{Inner, Partitions, key};
 use crate::exchange::Key;
 use crate::quorum::QuorumHandle;
 
@@ -47,17 +49,17 @@ impl LostLogs {
 }
 
 impl Partitions {
-    /// Resolves when the metadata says of every log that was reported that it is lost. This broker may then be unfenced.
+    /// Resolves when the metadata shows every log that was reported as lost or offline. This broker may then be unfenced.
     pub(crate) async fn lost_are_known(&self, quorum: &QuorumHandle) {
         let reported = self.0.lost.reported().clone();
-        if reported.is_empty() {
-            return;
+        if !reported.is_empty() {
+            tracing::warn!(
+                logs = reported.len(),
+                "logs are gone from directories that were emptied; other replicas have to fill them"
+            );
         }
-        tracing::warn!(
-            logs = reported.len(),
-            "logs are gone from directories that were emptied; other replicas have to fill them"
-        );
         quorum.committed_where(|image| reported.iter().all(|key| self.0.is_known(image, key))).await;
+        quorum.committed_where(|image| self.0.are_offline_replicas_reported(image)).await;
     }
 }
 
@@ -72,6 +74,7 @@ impl Inner {
         let key = PartitionKey { topic: name.to_owned(), index };
         let directory = assigned.directory(self.node_id).unwrap_or_default();
         let home = self.dirs.all().iter().find(|dir| dir.id == directory);
+        let was_offline = [CLOSED, INCOMPLETE].contains(&directory);
         let is_lost = match home {
             // A log that was never made is missed by nobody: the last replica that counts makes it.
             Some(home) => {
@@ -80,17 +83,40 @@ impl Inner {
             }
             None => {
                 directory == LOST
-                    || !is_reserved(directory) && self.dirs.all().iter().all(|dir| dir.is_online())
+                    || (was_offline || !is_reserved(directory))
+                        && self.dirs.all().iter().all(|dir| dir.is_online())
             }
         };
         if !is_lost {
             return;
         }
         self.lost.all().insert((topic, index));
-        if home.is_some() && !may_begin(self.node_id, assigned) {
+        if let Some(home) = home {
+            // Until the metadata has the loss, this line tells the next start that the log existed.
+            let mut checkpoints = home.checkpoints();
+            let committed = checkpoints.offset(File::HighWatermarks, &key).unwrap_or_default();
+            checkpoints.set(File::HighWatermarks, &key, committed.max(Offset(1)));
+        }
+        if (home.is_some() || was_offline) && !may_begin(self.node_id, assigned) {
             self.lost.reported().insert((topic, index));
             self.assignments.submit((topic, index), LOST);
         }
+    }
+
+    pub(super) fn is_missing(&self, key: &Key) -> bool {
+        self.lost.all().contains(key)
+    }
+
+    /// Removes the checkpoint lines of the lost logs that may be created now, all at once.
+    pub(super) fn forget_lost(&self, image: &MetadataImage) {
+        self.lost.all().retain(|id| {
+            let Some((topic, assigned)) = self.assignment(image, id) else { return false };
+            let may_begin = may_begin(self.node_id, assigned);
+            if may_begin {
+                self.dirs.all().iter().for_each(|dir| dir.checkpoints().remove(&key(topic, id.1)));
+            }
+            !may_begin
+        });
     }
 
     /// Whether a log may be made here now.
@@ -105,7 +131,8 @@ impl Inner {
     }
 }
 
-fn others_count(node: NodeId, assigned: &PartitionImage) -> bool {
+/// Whether another replica has all committed records.
+pub(super) fn others_count(node: NodeId, assigned: &PartitionImage) -> bool {
     assigned.isr.iter().chain(&assigned.eligible_leader_replicas).any(|other| *other != node)
 }
 

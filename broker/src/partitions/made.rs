@@ -21,13 +21,17 @@ const NAME: &str = ".milena_made";
 pub(super) struct Made(Mutex<Option<(Arc<dyn DiskFile>, u64)>>);
 
 /// The logs that the last run left in the file.
-pub(super) fn read(disk: &dyn Disk, folder: &Path) -> BTreeSet<Key> {
-    let contents = disk.read(&folder.join(NAME)).unwrap_or_default();
+pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<BTreeSet<Key>, StorageError> {
+    let path = folder.join(NAME);
+    let contents = match disk.read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(|source| StorageError::Io { action: "read", path, source })?,
+    };
     let parse = |line: &str| {
         let (topic, index) = line.split_once(' ')?;
         Some((TopicId(topic.parse().ok()?), PartitionIndex(index.parse().ok()?)))
     };
-    String::from_utf8_lossy(&contents).lines().filter_map(parse).collect()
+    Ok(String::from_utf8_lossy(&contents).lines().filter_map(parse).collect())
 }
 
 impl Made {

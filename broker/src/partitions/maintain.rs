@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::Partitions;
-use super::health::DirHealth;
 use crate::task;
 
 /// How often finished segments and deleted files are looked for, once through all logs: an idle broker does little else.
@@ -21,8 +20,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Writes one of the files beside the logs.
 type Write = fn(&Partitions) -> Result<(), StorageError>;
 
-/// How often a full log directory is probed for room.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// How often full log directories are probed, and offline replicas are reported and opened again.
+const RESUME_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Partitions {
     /// Starts the background work, which ends with `stop`.
@@ -34,20 +33,15 @@ impl Partitions {
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
         self.every(("log flush", LOOK_INTERVAL), (tasks, stop), Self::flush_and_sweep);
-        self.every(("full log directories", PROBE_INTERVAL), (tasks, stop), Self::resume);
+        self.every(("offline replicas", RESUME_INTERVAL), (tasks, stop), Self::resume);
         let checkpoints: [(Duration, Write); 3] = [
             (recovery_points, Self::write_recovery_points),
             (start_offsets, Self::write_start_offsets),
             (high_watermarks, Self::write_high_watermarks),
         ];
         for (interval, write) in checkpoints {
-            self.every(("checkpoints", interval), (tasks, stop), move |partitions| {
-                if let Err(error) = write(partitions)
-                    && !DirHealth::is_hit_by(&error)
-                {
-                    tracing::error!(%error, "cannot write checkpoints");
-                }
-            });
+            // A file that cannot be written stays stale until the next turn.
+            self.every(("checkpoints", interval), (tasks, stop), move |partitions| drop(write(partitions)));
         }
         self.every(("retention", retention), (tasks, stop), Self::clean);
         let expiry = millis(properties.int(&coordinators::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS).into());
@@ -91,28 +85,17 @@ impl Partitions {
     pub(super) fn flush_and_sweep(&self) {
         self.sweep_logs();
         for partition in self.all() {
-            // A failure was told by the partition.
-            let _ = partition.flush_if_old();
-            if let Err(error) = partition.sweep()
-                && !partition.dir().health.report(&error)
-            {
-                tracing::warn!(topic = %partition.topic, partition = partition.index.0, %error, "cannot remove deleted segments");
-            }
+            // The next turn repeats a step that was undone.
+            partition.flush_if_old().ok();
+            partition.sweep().ok();
         }
     }
 
     pub(super) fn clean(&self) {
         for partition in self.all() {
-            match partition.clean() {
-                Ok(0) => {}
-                Ok(segments) => {
-                    let start = partition.log_start_offset().0;
-                    tracing::info!(topic = %partition.topic, partition = partition.index.0, segments, start, "deleted old segments");
-                }
-                Err(error) if partition.dir().health.report(&error) => {}
-                Err(error) => {
-                    tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "retention failed");
-                }
+            if let Ok(segments @ 1..) = partition.clean() {
+                let start = partition.log_start_offset().0;
+                tracing::info!(topic = %partition.topic, partition = partition.index.0, segments, start, "deleted old segments");
             }
         }
     }

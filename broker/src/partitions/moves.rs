@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_core::config::broker::server;
-use milena_protocol::{ErrorCode, PartitionIndex, TopicId, Uuid};
+use milena_protocol::{ErrorCode, Offset, PartitionIndex, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::recover::key_of;
+use super::checkpoints::File;
 use super::{Hosted, Inner, LogDir, Partitions, absolute};
 use crate::partition::{Partition, Step, future_folder};
 use crate::task;
@@ -58,6 +58,11 @@ impl Moves {
         self.wishes().remove(key).filter(|dir| dir.is_online())
     }
 
+    /// Whether the target directory of a move was reported to the controller.
+    pub(super) fn is_reported(&self, key: &Key) -> bool {
+        self.moving().get(key).is_some_and(|moving| moving.is_told)
+    }
+
     fn moving(&self) -> MutexGuard<'_, BTreeMap<Key, Move>> {
         self.moving.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -87,7 +92,7 @@ impl Partitions {
         if self.cordoned().contains(&dir.id) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
-        let _one = self.0.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changes = self.0.lock_changes();
         match self.of(topic, index) {
             Ok(partition) => self.0.move_to(&partition, dir),
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
@@ -138,6 +143,10 @@ impl Partitions {
             if self.0.moves.throttle.is_exceeded() || target.health.check_write().is_err() {
                 continue;
             }
+            if partition.is_future_closed() {
+                self.move_failed(&partition, &StorageError::Closed { path: target.folder.clone() });
+                continue;
+            }
             let stepped = partition.copy_some().and_then(|step| match step {
                 Step::Copied(bytes) => {
                     self.0.moves.throttle.record(bytes);
@@ -169,30 +178,38 @@ impl Partitions {
             }
             return Ok(());
         }
-        let renamed = key_of(partition).deleted_folder(Uuid::new_v4());
-        let _one = self.0.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let renamed = partition.key.deleted_folder(Uuid::new_v4());
+        let _changes = self.0.lock_changes();
+        if partition.future_dir().is_none_or(|dir| !std::ptr::eq(&*dir, target)) {
+            return Ok(());
+        }
+        // After a crash the copy must find its own lines, and none of an earlier log of its name.
+        target.checkpoints().update(&File::ALL, partition);
+        target.checkpoints().set(File::RecoveryPoints, &partition.key, Offset::ZERO);
+        target.write_checkpoints(&*self.0.disk, &File::ALL)?;
         let Some(former) = partition.promote(&self.0.disk, &renamed)? else { return Ok(()) };
+        former.checkpoints().remove(&partition.key);
         self.0.moves.moving().remove(&key);
         former.loses_log();
         self.0.condemned.add(former.folder.join(renamed), partition.file_delete_delay_ms());
         let (from, to) = (former.folder.display(), target.folder.display());
         tracing::info!(topic = %partition.topic, partition = partition.index.0, %from, %to, "replica moved");
-        self.0.write_checkpoints(&self.0.hosted.load())
+        self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)
     }
 
+    /// The next turn repeats a step that was undone. Any other failure ends the move.
     fn move_failed(&self, partition: &Partition, error: &StorageError) {
-        if partition.is_gone_with(error) {
-            return;
-        }
         let path = match error {
             StorageError::Io { path, .. } => path.as_path(),
             _ => Path::new(""),
         };
         let dir = self.dirs().iter().find(|dir| path.starts_with(&dir.folder));
-        let of_directory = dir.is_some_and(|dir| dir.health.report(error));
-        if !of_directory {
+        if let Some(dir) = dir {
+            dir.health.report(error);
+        }
+        if partition.future_dir().is_some() && (!error.is_transient() || partition.is_future_closed()) {
             tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "move to another log directory ends");
-            let _one = self.0.changes.lock().unwrap_or_else(PoisonError::into_inner);
+            let _changes = self.0.lock_changes();
             self.0.cancel_move(partition);
         }
     }
@@ -211,7 +228,7 @@ impl Inner {
         if self.dirs.all().iter().any(|dir| !dir.is_online()) {
             return Err(ErrorCode::KafkaStorageError);
         }
-        let folder = dir.folder.join(future_folder(&key_of(partition).to_string(), Uuid::new_v4()));
+        let folder = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
         self.begin_move(partition, dir, &folder).map_err(|error| {
             if !dir.health.report(&error) {
                 tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot begin to move");
@@ -226,7 +243,8 @@ impl Inner {
         dir: &Arc<LogDir>,
         folder: &Path,
     ) -> Result<(), StorageError> {
-        partition.begin_move(&self.disk, dir, folder)?;
+        let begun = partition.begin_move(&self.disk, dir, folder);
+        begun.inspect_err(|_| self.condemn(&partition.key, dir, (folder, 0)))?;
         dir.takes_log();
         let moving = Move { partition: partition.clone(), is_told: false };
         self.moves.moving().insert((partition.topic_id, partition.index), moving);
@@ -239,8 +257,9 @@ impl Inner {
         let moving = self.moves.moving().remove(&key);
         partition.end_move(|dir, folder| {
             dir.loses_log();
+            dir.checkpoints().remove(&partition.key);
             if dir.is_online() {
-                self.condemn(&key_of(partition), dir, (folder, partition.file_delete_delay_ms()));
+                self.condemn(&partition.key, dir, (folder, partition.file_delete_delay_ms()));
             }
         });
         if moving.is_some_and(|moving| moving.is_told) {
@@ -248,11 +267,15 @@ impl Inner {
         }
     }
 
+    /// Deletes a copy. Its name is unique, so it can be removed even if it cannot be renamed.
     fn condemn(&self, key: &PartitionKey, dir: &LogDir, (folder, delay_ms): (&Path, i64)) {
         let renamed = dir.folder.join(key.deleted_folder(Uuid::new_v4()));
         match self.disk.rename(folder, &renamed) {
             Ok(()) => self.condemned.add(renamed, delay_ms),
-            Err(error) => tracing::error!(folder = %folder.display(), %error, "cannot rename log"),
+            Err(_) => {
+                dir.stale_copies().insert(key.clone());
+                self.condemned.add(folder.to_owned(), 0);
+            }
         }
     }
 
@@ -277,15 +300,16 @@ impl Inner {
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, dir: &Arc<LogDir>, found: PathBuf) {
-        let is_whole = dir.last_end.is_some() && partition.dir().last_end.is_some();
+        let is_whole = dir.was_closed(&partition.key) && partition.dir().was_closed(&partition.key);
         let mut folder = found;
         if !is_whole {
             // After a crash nobody knows whether the two are the same as far as they go.
-            self.condemn(&key_of(partition), dir, (&folder, 0));
-            folder = dir.folder.join(future_folder(&key_of(partition).to_string(), Uuid::new_v4()));
+            self.condemn(&partition.key, dir, (&folder, 0));
+            folder = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
         }
         if let Err(error) = self.begin_move(partition, dir, &folder) {
-            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot go on to move");
+            dir.health.report(&error);
+            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot resume the move; the log stays in its directory");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Start and stop: open every log at once, close every log at once.
+//! The start: opens every log at once.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use milena_core::config::broker::log;
-use milena_core::config::effective::TopicConfig;
-use milena_core::metadata::{MetadataImage, TopicImage};
-use milena_protocol::{PartitionIndex, TopicId, Uuid};
+use milena_core::metadata::MetadataImage;
+use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::{self, DELETED_SUFFIX};
-use milena_storage::{CleanShutdown, Opening, PartitionKey};
+use milena_storage::{PartitionKey, forget_power_loss};
 
-use super::checkpoints::Known;
-use super::{Hosted, HostedTopic, Inner, LogDir, Partitions, key};
+use super::checkpoints::{Checkpoints, File};
+use super::hosting::{LogToOpen, Recovery};
+use super::{Hosted, Inner, LogDir, Partitions, key};
 use crate::metrics::StorageMetrics;
-use crate::partition::{Partition, log_of_future, now};
+use crate::partition::log_of_future;
 use crate::task::{self, in_parallel};
 
 /// The metadata log, which is the quorum's.
@@ -27,14 +27,8 @@ const STRAY_SUFFIX: &str = "-stray";
 /// Between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A log to open, or to make where nothing is known of it.
-struct Job<'a> {
-    topic: &'a TopicImage,
-    index: PartitionIndex,
-    config: Arc<TopicConfig>,
-    known: Option<Known>,
-    dir: Arc<LogDir>,
-}
+/// The directory in which the start found a log, and how to open it.
+type FoundLog = (Arc<LogDir>, Recovery);
 
 /// How far the start came.
 struct Progress<'a> {
@@ -82,126 +76,87 @@ impl Partitions {
         let (partitions, image) = (self.clone(), image.clone());
         task::spawn_blocking(move || partitions.0.recover(&image)).await.context("recover logs")?
     }
-
-    /// Makes every log durable and marks the directories clean. `broker_epoch` is the one of this run.
-    pub(crate) async fn close(&self, broker_epoch: i64) -> anyhow::Result<()> {
-        let partitions = self.clone();
-        task::spawn_blocking(move || partitions.close_blocking(broker_epoch)).await.context("close logs")?
-    }
-
-    pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
-        if !self.0.is_recovered.load(Ordering::Acquire) {
-            // The directories are as the run before left them.
-            let marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.last_end?)));
-            return Ok(marked
-                .into_iter()
-                .try_for_each(|(dir, end)| end.write(&*self.0.disk, &dir.folder))?);
-        }
-        for dir in self.dirs().iter().filter(|dir| !dir.is_online()) {
-            tracing::warn!(folder = %dir.folder.display(), "logs of a failed directory are left as they are");
-        }
-        let closed = in_parallel(self.all(), self.0.threads(), |partition| {
-            partition.close().with_context(|| format!("close {}-{}", partition.topic, partition.index))
-        });
-        closed.into_iter().collect::<anyhow::Result<Vec<()>>>()?;
-        for dir in self.0.dirs.online() {
-            // One sync of the disk instead of several of every log.
-            let synced = self.0.disk.sync_all(&dir.folder);
-            synced.with_context(|| format!("sync the disk of {}", dir.folder.display()))?;
-        }
-        self.all().iter().for_each(|partition| partition.closed());
-        self.0.write_checkpoints(&self.0.hosted.load())?;
-        for dir in self.0.dirs.online().filter(|dir| dir.unopened().is_empty()) {
-            CleanShutdown { broker_epoch }.write(&*self.0.disk, &dir.folder)?;
-        }
-        Ok(())
-    }
-}
-
-pub(super) fn key_of(partition: &Partition) -> PartitionKey {
-    PartitionKey { topic: partition.topic.to_string(), index: partition.index }
 }
 
 impl Inner {
     /// Threads that open or close logs.
-    fn threads(&self) -> usize {
+    pub(super) fn threads(&self) -> usize {
         let threads = self.live.current().int(&log::NUM_RECOVERY_THREADS_PER_DATA_DIR);
         usize::try_from(threads).unwrap_or(1).max(1)
     }
 
     pub(super) fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
         let started = Instant::now();
-        let known = self.known_logs(image)?;
-        let mut jobs = Vec::new();
-        for topic in image.topics() {
-            let config = self.topic_config(image, &topic.name);
-            for (index, assigned) in topic.partitions() {
-                if !assigned.replicas.contains(&self.node_id) {
-                    continue;
-                }
-                let found = known.get(&key(topic, index)).map(|(dir, known)| (dir.clone(), Some(*known)));
-                if found.is_none() {
-                    self.missed(topic.id, &topic.name, (index, assigned));
-                }
-                let found = found.or_else(|| Some((self.place(topic, (index, assigned))?, None)));
-                let Some((dir, known)) = found else { continue };
-                jobs.push(Job { topic, index, config: config.clone(), known, dir });
-            }
-        }
-        let progress = Progress::new(&self.metrics, jobs.len());
-        let opened = in_parallel(jobs, self.threads(), |job| {
-            let partition = self.open_job(&job);
-            progress.opened(partition.as_ref().map_or(0, Partition::scanned_bytes));
-            (job.topic.id, partition)
+        let logs = self.logs_to_open(image)?;
+        let progress = Progress::new(&self.metrics, logs.len());
+        let opened = in_parallel(logs, self.threads(), |log| {
+            let partition = self.open_or_take_offline(&log);
+            progress.opened(partition.as_ref().map_or(0, |it| it.scanned_bytes()));
+            partition
         });
-        let mut by_topic = BTreeMap::<TopicId, HostedTopic>::new();
-        for (topic, partition) in opened {
-            let here = by_topic.entry(topic).or_default();
-            here.extend(partition.map(|partition| (partition.index, Arc::new(partition))));
-        }
         let mut hosted = Hosted { image: image.clone(), ..Hosted::default() };
-        for topic in image.topics() {
-            let here = by_topic.remove(&topic.id).unwrap_or_default();
-            for (index, assigned) in topic.partitions() {
-                if let Some(partition) = here.get(&index) {
-                    self.take_role(image, partition, assigned);
-                }
+        for partition in opened.into_iter().flatten() {
+            if let Some(assigned) = image.partition(&partition.topic, partition.index) {
+                self.take_role(image, &partition, assigned);
             }
-            hosted.put(topic, here);
+            hosted.insert_partition(partition);
         }
         self.resume_moves(&hosted);
-        for partition in hosted.partitions() {
-            let assigned = image.partition(&partition.topic, partition.index);
-            assigned.into_iter().for_each(|assigned| self.tell_directory(partition, assigned));
+        hosted.partitions().for_each(|partition| self.report_directory(image, partition));
+        self.report_offline(image);
+        for dir in self.dirs.online().filter(|dir| !dir.has_notes()) {
+            // These files tell a log that is gone from one that never existed. The periodic work repeats a failed write.
+            self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
-        self.begin_notes(&hosted);
+        let is_recovered = |dir: &LogDir| !self.offline().values().any(|it| it.needs_recovery_in(dir));
+        for dir in self.dirs.online().filter(|dir| dir.may_have_holes && is_recovered(dir)) {
+            // If the file stays, the next start is only stricter than it has to be.
+            forget_power_loss(&*self.disk, &dir.folder).ok();
+        }
         self.hosted.store(Arc::new(hosted));
-        let unopened = self.dirs.all().iter().map(|dir| dir.unopened().len()).sum();
         self.is_recovered.store(true, Ordering::Release);
         let clean = self.dirs.all().iter().all(|dir| dir.last_end.is_some());
-        progress.ended((started, clean), unopened);
+        progress.ended((started, clean), self.offline().len());
         Ok(())
     }
 
-    /// A log that cannot be opened is left out: it must not keep the others from being served.
-    fn open_job(&self, job: &Job<'_>) -> Option<Partition> {
-        let known = job.known.unwrap_or_default();
-        match self.open_partition((job.topic, job.index), job.config.clone(), known, &job.dir) {
-            Ok(partition) => Some(partition),
-            Err(error) => {
-                self.open_failed(&job.dir, (&job.topic.name, job.index), &error);
-                job.dir.unopened().insert(key(job.topic, job.index), known);
-                None
+    /// The logs that the directories hold and the new ones. Only their checkpoint lines and those of lost logs remain.
+    fn logs_to_open<'a>(&self, image: &'a MetadataImage) -> anyhow::Result<Vec<LogToOpen<'a>>> {
+        let found = self.known_logs(image)?;
+        let mut logs = Vec::new();
+        for topic in image.topics() {
+            let config = self.topic_config(image, &topic.name);
+            for (index, assigned) in topic.partitions().filter(|(_, it)| it.replicas.contains(&self.node_id))
+            {
+                let found =
+                    found.get(&key(topic, index)).map(|(dir, recovery)| (dir.clone(), Some(*recovery)));
+                if found.is_none() && !self.offline().contains_key(&(topic.id, index)) {
+                    self.missed(topic.id, &topic.name, (index, assigned));
+                }
+                let placed = found.or_else(|| Some((self.place(topic, (index, assigned))?, None)));
+                logs.extend(placed.map(|(dir, recovery)| LogToOpen {
+                    topic,
+                    index,
+                    config: config.clone(),
+                    dir,
+                    recovery,
+                }));
             }
         }
+        self.forget_lost(image);
+        let is_lost = |key: &PartitionKey| {
+            image.topic(&key.topic).is_some_and(|topic| self.is_missing(&(topic.id, key.index)))
+        };
+        for dir in self.dirs.online() {
+            let is_here = |key: &PartitionKey| found.get(key).is_some_and(|(home, _)| Arc::ptr_eq(home, dir));
+            dir.checkpoints().retain(|key| is_here(key) || is_lost(key));
+        }
+        Ok(logs)
     }
 
     /// The logs of the image that are in the directories, and what the files beside them say. A directory that cannot be
     /// looked into goes offline, unless it is the only one.
-    fn known_logs(
-        &self,
-        image: &MetadataImage,
-    ) -> anyhow::Result<HashMap<PartitionKey, (Arc<LogDir>, Known)>> {
+    fn known_logs(&self, image: &MetadataImage) -> anyhow::Result<HashMap<PartitionKey, FoundLog>> {
         let mut all = HashMap::new();
         for dir in self.dirs.online() {
             let known = match self.known_logs_in(dir, image) {
@@ -226,25 +181,39 @@ impl Inner {
         Ok(all)
     }
 
-    /// Copies whose log is in no directory that can be looked into, and that the records name, are the logs now.
+    /// A copy becomes the log if the metadata names its directory and no directory can have the log.
     fn adopt_futures(
         &self,
         image: &MetadataImage,
         dir: &Arc<LogDir>,
-        all: &mut HashMap<PartitionKey, (Arc<LogDir>, Known)>,
+        all: &mut HashMap<PartitionKey, FoundLog>,
     ) -> anyhow::Result<()> {
         for (key, folder) in dir.take_futures() {
             let partition = image.partition(&key.topic, key.index);
             let assigned = partition.and_then(|partition| partition.directory(self.node_id));
-            if all.contains_key(&key) || assigned != Some(dir.id) {
+            let topic_id = image.topic(&key.topic).map(|topic| topic.id);
+            if all.contains_key(&key)
+                || assigned != Some(dir.id)
+                || dir::read_topic_id(&*self.disk, &folder)? != topic_id
+            {
                 dir.found_future(key, folder);
+                continue;
+            }
+            if let (Some(topic_id), Some(failed)) =
+                (topic_id, self.dirs.all().iter().find(|dir| !dir.is_online()))
+            {
+                // The log may come back with its directory, and it can have more records than the copy.
+                dir.stale_copies().insert(key.clone());
+                self.await_directory(topic_id, key, failed);
                 continue;
             }
             let target = dir.folder.join(key.to_string());
             tracing::warn!(log = %key, folder = %target.display(), "a copy takes the place of its log, which is gone");
+            // The log can have had later records, so the copy counts as incomplete whatever its end.
+            dir.checkpoints().set(File::HighWatermarks, &key, Offset(i64::MAX));
+            dir.write_checkpoints(&*self.disk, &File::ALL)?;
             self.disk.rename(&folder, &target).with_context(|| format!("rename {}", folder.display()))?;
-            let opening = Opening { now: now(), may_have_gaps: true, ..Opening::default() };
-            all.insert(key, (dir.clone(), Known { opening, ..Known::default() }));
+            all.insert(key, (dir.clone(), Recovery::default()));
         }
         Ok(())
     }
@@ -254,8 +223,8 @@ impl Inner {
         &self,
         image: &MetadataImage,
         key: &PartitionKey,
-        found: [(Arc<LogDir>, Known); 2],
-    ) -> anyhow::Result<(Arc<LogDir>, Known)> {
+        found: [FoundLog; 2],
+    ) -> anyhow::Result<FoundLog> {
         let partition = image.partition(&key.topic, key.index);
         let assigned = partition.and_then(|partition| partition.directory(self.node_id));
         let folders = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
@@ -270,33 +239,32 @@ impl Inner {
         &self,
         dir: &LogDir,
         image: &MetadataImage,
-    ) -> anyhow::Result<Vec<(PartitionKey, Known)>> {
-        let opened = now();
+    ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
         let (disk, folder) = (&*self.disk, &dir.folder);
-        let recovery_points = dir::read_recovery_points(disk, folder)?;
-        let has_points = recovery_points.is_some();
-        let recovery_points = recovery_points.unwrap_or_default();
-        let start_offsets = dir::read_start_offsets(disk, folder)?;
-        let high_watermarks = dir::read_high_watermarks(disk, folder)?;
-        let cleaner_offsets = dir::read_cleaner_offsets(disk, folder)?;
+        let mut checkpoints = Checkpoints::read(disk, folder)?;
+        let sizes = dir::read_log_sizes(disk, folder)?;
         let found = self.sort_folders(dir, image)?;
-        dir.remember(high_watermarks.as_ref(), &found);
-        let high_watermarks = high_watermarks.unwrap_or_default();
-        let known = |key: PartitionKey| {
-            let opening = Opening {
-                clean: dir.last_end.is_some(),
-                recovery_point: recovery_points.get(&key).copied(),
-                start_offset: start_offsets.get(&key).copied(),
-                now: opened,
-                // Without the file nothing tells a loss from an old hole of a compaction, whatever its configuration says.
-                may_have_gaps: !has_points || cleaner_offsets.contains_key(&key),
-                ..Opening::default()
+        let has_high_watermarks = !checkpoints.was_absent(File::HighWatermarks);
+        dir.remember(has_high_watermarks.then(|| checkpoints.offsets(File::HighWatermarks)).as_ref(), &found);
+        let recovery = |key: PartitionKey| {
+            // Opening the log repeats a failed read, and handles its error.
+            let stored_id = dir::read_topic_id(disk, &folder.join(key.to_string())).ok().flatten();
+            let has_topic_id = stored_id == image.topic(&key.topic).map(|topic| topic.id);
+            if stored_id.is_some() && !has_topic_id {
+                checkpoints.remove(&key);
+            }
+            let recovery = Recovery {
+                is_clean: dir.was_closed(&key),
+                size_bytes: sizes.get(&key).copied(),
+                has_topic_id,
+                checks_whole_log: false,
+                rebuilds_aborted_index: self.rebuilds_aborted_indexes,
             };
-            let high_watermark = high_watermarks.get(&key).copied();
-            let cleaned_to = cleaner_offsets.get(&key).copied();
-            (key, Known { opening, high_watermark, cleaned_to })
+            (key, recovery)
         };
-        Ok(found.into_iter().map(known).collect())
+        let found = found.into_iter().map(recovery).collect();
+        *dir.checkpoints() = checkpoints;
+        Ok(found)
     }
 
     /// Tells apart the folders of the directory: logs of the image stay and are returned, half-deleted ones are removed,

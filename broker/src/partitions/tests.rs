@@ -63,10 +63,6 @@ async fn try_open(disk: &MemDisk, image: &MetadataImage) -> anyhow::Result<Parti
     Ok(partitions)
 }
 
-fn change(partitions: &Partitions, from: &MetadataImage, to: &MetadataImage) {
-    partitions.apply(&MetadataDelta::between(from, to), to);
-}
-
 fn sole(partitions: &Partitions) -> Arc<Partition> {
     partitions.of(TOPIC, PartitionIndex(0)).unwrap()
 }
@@ -107,8 +103,8 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
         produce(&old, crate::partition::now());
     });
     assert!(old.clean().unwrap() > 0);
-    partitions.0.write_checkpoints(&partitions.0.hosted.load()).unwrap();
-    change(&partitions, &first, &second);
+    partitions.0.write_checkpoints(&partitions.0.hosted.load(), &checkpoints::File::ALL).unwrap();
+    partitions.apply(&second);
     for offset in 0..3 {
         assert_eq!(produce(&sole(&partitions), crate::partition::now()), Offset(offset));
     }
@@ -131,8 +127,8 @@ async fn records_behind_a_loss_are_no_log_in_a_directory_that_is_new() {
 }
 
 #[tokio::test]
-async fn swap_that_failed_on_a_full_disk_is_not_tried_again_and_loses_nothing() {
-    for (call, is_swap) in [(Call::Write, false), (Call::Rename, true), (Call::Remove, true)] {
+async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
+    for (call, is_swap) in [(Call::Write, false), (Call::Rename, true), (Call::Remove, false)] {
         let (disk, image) = (MemDisk::new(), crashes::mk_compacted_image(1));
         let partitions = open(&disk, &image).await;
         let partition = sole(&partitions);
@@ -141,7 +137,7 @@ async fn swap_that_failed_on_a_full_disk_is_not_tried_again_and_loses_nothing() 
         }
         let plan = partition.plan_cleaning(crate::partition::now()).unwrap().unwrap();
         partition.prepare_cleaning().unwrap();
-        partitions.note_recovery_points().unwrap();
+        partitions.write_recovery_points().unwrap();
         let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
         let compact = || {
             disk.refuse(call, Some(Errno::NOSPC.raw_os_error()));
@@ -149,10 +145,10 @@ async fn swap_that_failed_on_a_full_disk_is_not_tried_again_and_loses_nothing() 
             disk.refuse(call, None);
             compacted
         };
-        assert!(compact().unwrap_err().is_full(), "{call:?}");
-        assert_eq!(partition.is_uncleanable(), is_swap, "{call:?}");
-        let again = partitions.compact_dirtiest(1, &Default::default());
-        assert_eq!(again, !is_swap, "{call:?}");
+        compact().unwrap_err();
+        assert_eq!(partition.close_cause().is_some(), is_swap, "{call:?}");
+        partitions.resume();
+        assert_eq!(partitions.of(TOPIC, PartitionIndex(0)).is_err(), is_swap, "{call:?}");
         let killed = sole(&open(&disk.crash(Survival::All), &image).await);
         let found = crashes::values(&killed);
         let last_of_each = (4..7).map(|offset| format!("1/{offset}"));
@@ -166,7 +162,7 @@ async fn retention_of_a_deleted_topic_leaves_the_files_of_the_next() {
     let partitions = open(&disk, &first).await;
     let old = sole(&partitions);
     produce(&old, Timestamp(1));
-    change(&partitions, &first, &second);
+    partitions.apply(&second);
     produce(&sole(&partitions), crate::partition::now());
     configure(&old, |config| config.retention_ms = 1);
     assert_eq!(old.clean().unwrap(), 0);
@@ -181,9 +177,9 @@ async fn log_that_could_not_be_renamed_is_not_taken_for_the_next_topics() {
     let partitions = open(&disk, &first).await;
     produce(&sole(&partitions), crate::partition::now());
     disk.fail_after(0);
-    change(&partitions, &first, &MetadataImage::default());
+    partitions.apply(&MetadataImage::default());
     disk.fail_after(100_000);
-    change(&partitions, &MetadataImage::default(), &second);
+    partitions.apply(&second);
     assert_eq!(produce(&sole(&partitions), crate::partition::now()), Offset(0));
     let entries = disk.list(Path::new("/memory/data")).unwrap();
     assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
@@ -195,7 +191,7 @@ async fn log_that_found_no_room_or_too_many_open_files_is_told_of_once_it_is_ope
         let disk = MemDisk::new();
         let partitions = open(&disk, &MetadataImage::default()).await;
         disk.refuse(Call::Open, Some(errno.raw_os_error()));
-        change(&partitions, &MetadataImage::default(), &mk_image(1));
+        partitions.apply(&mk_image(1));
         let opened = || partitions.of(TOPIC, PartitionIndex(0)).map(drop);
         assert_eq!(opened(), Err(ErrorCode::KafkaStorageError));
         assert_eq!(partitions.reopened().now_or_never(), None);

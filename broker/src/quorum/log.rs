@@ -80,6 +80,7 @@ impl MetadataLog {
             tracing::warn!(
                 bytes = repair.bytes,
                 reason = repair.reason,
+                side_files = ?repair.side_files,
                 "cut off the torn end of the metadata log"
             );
         }
@@ -538,9 +539,9 @@ mod tests {
         };
         assert!(!begin(&mut log, Some(28)).unwrap(), "no space left on device");
         append(&mut log);
-        assert!(begin(&mut log, Some(5)).is_err(), "an input/output error is not to be waited out");
-        append(&mut log);
         assert!(begin(&mut log, None).unwrap());
+        append(&mut log);
+        assert!(begin(&mut log, Some(5)).is_err(), "an input/output error is not to be waited out");
         let mut log = open(disk.crash(Survival::None));
         let (mut loader, _) = log.open_state().unwrap();
         log.replay(&mut loader, log.end().offset).unwrap();

@@ -3,6 +3,7 @@
 //! - Who is not a replica of the partition is NOT_LEADER_OR_FOLLOWER.
 //! - A replica in a directory that is not online leaves the ISR, and its broker leads the partition no more.
 //! - A replica that its broker reports as [`LOST`] has no log: the broker is not eligible to lead the partition either.
+//! - The same holds for an [`INCOMPLETE`] one. It can still be elected uncleanly once its broker names its directory again.
 //! - A new log in place of one that is gone stays [`LOST`] until the replica is in sync: until then others have more.
 //!   Apache Kafka lets it lead, without records.
 //!
@@ -16,7 +17,7 @@ use super::change::Change;
 use super::view::Turnover;
 use super::{Controller, ControllerReply, Decision, OfTopicId};
 use crate::metadata::PartitionImage;
-use crate::metadata::directory::LOST;
+use crate::metadata::directory::{INCOMPLETE, LOST};
 
 impl Controller {
     pub(super) fn assign_replicas(&mut self, request: &AssignReplicasToDirsRequest) -> Decision {
@@ -34,7 +35,8 @@ impl Controller {
             |directory| !self.image.broker(id).is_some_and(|broker| broker.has_online(directory));
         if request.directories.iter().any(|directory| is_offline(directory.id)) {
             let after = self.image_after(&records);
-            let is_lost = |partition: &PartitionImage| partition.directory(id) == Some(LOST);
+            let is_lost =
+                |partition: &PartitionImage| matches!(partition.directory(id), Some(LOST | INCOMPLETE));
             let is_hit = |partition: &PartitionImage| {
                 let is_offline = partition.directory(id).is_some_and(is_offline);
                 partition.isr.contains(&id) && is_offline && !is_lost(partition)

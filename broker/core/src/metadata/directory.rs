@@ -12,6 +12,11 @@ pub const MIGRATING: Uuid = Uuid::nil();
 pub const UNASSIGNED: Uuid = Uuid::from_u128(1);
 /// The log of the replica is gone, or in a directory that is offline, it is not known which.
 pub const LOST: Uuid = Uuid::from_u128(2);
+/// The replica has its log, but cannot serve it or cannot append to it. Apache Kafka takes this id and the next one for
+/// directories that are offline.
+pub const CLOSED: Uuid = Uuid::from_u128(98);
+/// The log of the replica has lost committed records. The broker names its directory again once it sees this id.
+pub const INCOMPLETE: Uuid = Uuid::from_u128(99);
 
 /// Ids below are reserved.
 const RESERVED: u128 = 100;
@@ -26,7 +31,7 @@ impl BrokerImage {
     pub fn has_online(&self, directory: Uuid) -> bool {
         match directory {
             UNASSIGNED | MIGRATING => true,
-            LOST => false,
+            LOST | CLOSED | INCOMPLETE => false,
             _ => self.log_dirs.is_empty() || self.log_dirs.contains(&directory),
         }
     }
@@ -77,6 +82,11 @@ impl MetadataImage {
             Some([only]) => *only,
             _ => UNASSIGNED,
         }
+    }
+
+    /// Whether the replica of `node` is in a directory that its broker can use.
+    pub fn is_in_online_directory(&self, partition: &PartitionImage, node: NodeId) -> bool {
+        self.broker(node).zip(partition.directory(node)).is_some_and(|(broker, it)| broker.has_online(it))
     }
 
     /// Whether the broker `node` may lead.

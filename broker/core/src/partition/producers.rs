@@ -89,19 +89,6 @@ pub struct Restored {
     pub coordinator_epoch: i32,
 }
 
-/// A transaction whose marker is in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ended {
-    /// Whose it was.
-    pub producer_id: ProducerId,
-    /// Of its first record.
-    pub first_offset: Offset,
-    /// Of its marker.
-    pub marker_offset: Offset,
-    /// No transaction that began below is open any more.
-    pub last_stable_offset: Offset,
-}
-
 /// What a coordinator says beside a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
@@ -386,15 +373,10 @@ impl Producers {
         }
     }
 
-    /// Notes a batch that is in the log at `base_offset`. Yields the transaction that it ends.
-    pub(super) fn apply(
-        &mut self,
-        header: &BatchHeader,
-        base_offset: Offset,
-        now: Timestamp,
-    ) -> Option<Ended> {
+    /// Notes a batch that is in the log at `base_offset`.
+    pub(super) fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) {
         if !header.has_producer_id() {
-            return None;
+            return;
         }
         let fresh = || Producer::new(header.producer_epoch, now);
         let producer = self.by_id.entry(header.producer_id).or_insert_with(fresh);
@@ -406,9 +388,11 @@ impl Producers {
         producer.last_seen = producer.last_seen.max(now);
         producer.last_timestamp = header.max_timestamp;
         if header.attributes.is_control() {
-            let start = producer.transaction_start.take();
-            self.bound();
-            return start.map(|start| self.end(header.producer_id, start, base_offset));
+            if let Some(start) = producer.transaction_start.take() {
+                self.open.remove(&(start, header.producer_id));
+                self.ending.insert((start, base_offset));
+            }
+            return self.bound();
         }
         if producer.batches.len() == BATCHES_KEPT_MAX {
             producer.batches.pop_front();
@@ -422,14 +406,6 @@ impl Producers {
             self.end_guards(header.producer_id, header.producer_epoch);
         }
         self.bound();
-        None
-    }
-
-    fn end(&mut self, producer_id: ProducerId, first_offset: Offset, marker_offset: Offset) -> Ended {
-        self.open.remove(&(first_offset, producer_id));
-        self.ending.insert((first_offset, marker_offset));
-        let last_stable_offset = self.open.first().map_or(marker_offset + 1, |(offset, _)| *offset);
-        Ended { producer_id, first_offset, marker_offset, last_stable_offset }
     }
 
     pub(super) fn expire(&mut self, now: Timestamp, silence_ms_max: i64) {

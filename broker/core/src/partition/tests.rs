@@ -223,7 +223,7 @@ fn replayed_log_and_snapshot_rebuild_the_same_producers() {
     for index in 0..7 {
         let batch = mk_batch(0, index * 3, 3);
         let (base_offset, _) = append(&mut leader, &batch).unwrap();
-        replayed.replay(batch.stamped(Offset(base_offset), LeaderEpoch(0)).header(), NOW);
+        replayed.apply(batch.header(), Offset(base_offset), NOW);
     }
     let mut restored = mk_replica(leader.log_end().0);
     leader.producers().iter().for_each(|producer| restored.restore(producer));

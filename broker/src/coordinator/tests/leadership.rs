@@ -50,7 +50,7 @@ impl Node {
             PartitionChangeRecord { partition_id: 0, topic_id, leader: leader.0, ..Default::default() };
         self.newest.replay(before.next_offset(), &change.into()).unwrap();
         let delta = MetadataDelta::between(&before, &self.newest);
-        self.partitions.apply(&delta, &self.newest);
+        self.partitions.apply(&self.newest);
         self.coordinators.apply(&delta, &self.newest);
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use milena_core::follower::Fetched;
-use milena_core::metadata::{MetadataDelta, MetadataImage};
+use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{PartitionIndex, Records, TopicId, Uuid};
@@ -124,7 +124,7 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     let throttle = Throttles::new(&live).follower;
     let partitions = Partitions::open(&config, &[directory], disk, live, StorageMetrics::default()).unwrap();
     partitions.recover(&none).await.unwrap();
-    partitions.apply(&MetadataDelta::between(&none, &image), &image);
+    partitions.apply(&image);
     let partition = partitions.of_id(KEY.topic_id, KEY.partition).unwrap();
 
     let settings = FetcherSettings {

@@ -86,7 +86,7 @@ fn records_that_a_checkpoint_made_durable_do_not_wait_for_another_append() {
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         assert!(partition.durable(&waits).now_or_never().is_none(), "the flush opened no file");
         disk.refuse(Call::Sync, None);
-        partition.synced(partition.log().checkpoint()).unwrap();
+        partition.change_log(Log::checkpoint).unwrap();
         partition.flush_if_old().unwrap();
         assert_eq!(partition.durable(&waits).now_or_never(), Some(Ok(())));
         assert_eq!(partition.committed(&waits).now_or_never(), Some(Ok(())));
@@ -112,15 +112,10 @@ async fn full_disk_refuses_appends_keeps_what_was_acknowledged_and_goes_on() {
                 break;
             }
         }
-        let is_refused = partition.dir().health.is_full();
-        assert_eq!(is_refused, call != Call::Rename, "a producer snapshot is no record");
+        assert!(partition.dir().health.is_full() && partition.close_cause().is_none(), "{call:?}");
         disk.refuse(call, None);
-        assert_eq!(append(&partition, sequence, "early").is_err(), is_refused, "until a probe finds room");
-        if !is_refused {
-            acknowledged.push("early".to_owned());
-            sequence += 1;
-        }
-        assert_eq!(partition.dir().health.probe(&disk), is_refused);
+        assert!(append(&partition, sequence, "early").is_err(), "until a probe finds room");
+        assert!(partition.dir().health.probe(&disk));
         append(&partition, sequence, "last").unwrap();
         acknowledged.push("last".to_owned());
         assert_eq!(all_values(&partition), acknowledged, "{call:?}");
@@ -200,14 +195,10 @@ fn flush_of_a_deleted_partition_says_nothing_about_the_disk() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |_| {});
     append(&partition, 0, "value").unwrap();
-    disk.refuse(Call::Sync, Some(Errno::NOENT.raw_os_error()));
-    let missing = partition.flush().unwrap_err();
-    assert!(!partition.is_gone_with(&missing), "a log that lives must not lack anything");
     partition.retire(|_| ());
-    assert!(partition.is_gone_with(&missing));
-    disk.refuse(Call::Sync, Some(Errno::IO.raw_os_error()));
-    let failed = partition.flush().unwrap_err();
-    assert!(!partition.is_gone_with(&failed), "{failed}");
+    disk.refuse(Call::Sync, Some(Errno::NOENT.raw_os_error()));
+    partition.flush().unwrap_err();
+    assert!(partition.dir().is_online() && partition.close_cause().is_none());
 }
 
 #[test]
@@ -240,7 +231,7 @@ fn make_room(disk: &MemDisk, partition: &Partition) {
 }
 
 #[test]
-fn what_is_cut_off_is_forgotten_even_where_there_is_no_room_to_note_it() {
+fn follower_whose_truncation_fails_halfway_is_closed() {
     let disk = MemDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     let partition = mk_partition(&disk, |_| {});
@@ -249,12 +240,14 @@ fn what_is_cut_off_is_forgotten_even_where_there_is_no_room_to_note_it() {
     append(&partition, 1, "b").unwrap();
     partition.follow(LeaderEpoch(2), 2);
     fill_up(&disk);
-    let at = |last_epoch| Position { log_end: Offset(1), last_epoch: LeaderEpoch(last_epoch) };
-    let cut = || partition.cut(LeaderEpoch(2), Cut::At(Offset(1)));
-    assert_eq!(cut(), Err(StepError::Refused(at(1))));
+    assert_eq!(partition.cut(LeaderEpoch(2), Cut::At(Offset(1))), Err(StepError::Failed));
     make_room(&disk, &partition);
-    assert_eq!(cut(), Ok(at(0)));
     lead(&partition, 3, &[1]);
+    assert_eq!(append(&partition, 1, "b"), Err(ErrorCode::KafkaStorageError));
+    let partition = open_unled(&disk, |_| {}, Opening::default(), None);
+    lead(&partition, 3, &[1]);
+    let partition = Arc::new(partition);
+    assert_eq!(append(&partition, 0, "a").unwrap().base_offset, Offset(0), "a retry");
     assert_eq!(append(&partition, 1, "b").unwrap().base_offset, Offset(1), "not a retry of what is gone");
     assert_eq!(values(&partition), ["a", "b"]);
 }
@@ -272,27 +265,13 @@ fn follower_that_finds_no_room_in_between_says_what_it_has() {
     let at = |end| Position { log_end: Offset(end), last_epoch: LeaderEpoch(2) };
     assert_eq!(fetch(0, 0), Ok(at(1)));
     fill_up(&disk);
-    assert_eq!(fetch(1, 1), Err(StepError::Refused(at(2))), "the new log start could not be noted");
+    assert_eq!(fetch(1, 1), Ok(at(2)), "a new log start needs no space");
+    disk.refuse(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    assert_eq!(fetch(2, 1), Err(StepError::Refused(at(2))));
+    disk.refuse(Call::Write, None);
     make_room(&disk, &partition);
     assert_eq!(fetch(2, 1), Ok(at(3)));
     assert_eq!(partition.log_start_offset(), Offset(1));
-}
-
-#[test]
-fn cut_that_found_too_many_files_open_is_tried_again() {
-    let disk = MemDisk::new();
-    let partition = mk_partition(&disk, |_| {});
-    append(&partition, 0, "a").unwrap();
-    append(&partition, 1, "b").unwrap();
-    partition.follow(LeaderEpoch(1), 1);
-    let at = |end| Position { log_end: Offset(end), last_epoch: LeaderEpoch(0) };
-    let cut = |offset| partition.cut(LeaderEpoch(1), Cut::At(Offset(offset)));
-    disk.refuse(Call::Open, Some(Errno::MFILE.raw_os_error()));
-    assert_eq!(cut(1), Err(StepError::Refused(at(2))));
-    disk.refuse(Call::Open, None);
-    assert_eq!(cut(1), Ok(at(1)));
-    disk.refuse(Call::Open, Some(Errno::IO.raw_os_error()));
-    assert_eq!(cut(0), Err(StepError::Failed), "the disk is broken");
 }
 
 #[test]

@@ -70,7 +70,7 @@ async fn live(disk: &MemDisk, promise: &mut Promise) -> anyhow::Result<()> {
     }
     // The metadata is committed elsewhere, and stays.
     *promise = Promise { topic: 2, acknowledged: 0, flushed: 0 };
-    change(&partitions, &first, &second);
+    partitions.apply(&second);
     let partition = partitions.of(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
     for _ in 0..4 {
         let offset = append(&partition, 2).map_err(|code| anyhow::anyhow!("{code}"))?;

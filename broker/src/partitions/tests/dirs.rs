@@ -72,7 +72,7 @@ pub(super) fn names(disk: &MemDisk, folder: &str) -> Vec<String> {
 async fn logs_are_spread_told_and_found_again_with_their_offsets() {
     let (disk, image) = (MemDisk::new(), mk_image(&[UNASSIGNED; 4]));
     let partitions = open(&disk, &MetadataImage::default(), &[]).await;
-    change(&partitions, &MetadataImage::default(), &image);
+    partitions.apply(&image);
     let placed = places(&partitions, 4);
     assert_eq!(placed.iter().filter(|id| **id == IDS[0]).count(), 2, "{placed:?}");
     assert_eq!(partitions.assignments().waiting().len(), 4);
@@ -153,7 +153,7 @@ async fn a_failed_directory_takes_its_logs_along_and_no_others() {
     produce(&of(&partitions, 0).unwrap(), crate::partition::now());
     // What it had, or may have had, is not made again; what is new goes elsewhere.
     let more = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[1], UNASSIGNED]);
-    change(&partitions, &image, &more);
+    partitions.apply(&more);
     assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
     assert_eq!(of(&partitions, 3).err(), Some(ErrorCode::KafkaStorageError));
     assert_eq!(of(&partitions, 4).unwrap().dir().id, IDS[0]);
@@ -204,10 +204,10 @@ async fn topic_keeps_what_it_counted_when_a_partition_leaves() {
     };
     let mut one = both.clone();
     one.replay(Offset(9), &leaves.into()).unwrap();
-    change(&partitions, &both, &one);
+    partitions.apply(&one);
     assert!(of(&partitions, 0).is_err());
     assert!(Arc::ptr_eq(&traffic, &of(&partitions, 1).unwrap().traffic));
-    change(&partitions, &one, &MetadataImage::default());
-    change(&partitions, &MetadataImage::default(), &both);
+    partitions.apply(&MetadataImage::default());
+    partitions.apply(&both);
     assert!(!Arc::ptr_eq(&traffic, &of(&partitions, 0).unwrap().traffic), "another topic of the name");
 }

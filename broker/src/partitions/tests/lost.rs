@@ -51,9 +51,9 @@ async fn log_that_was_removed_is_reported_and_made_again_once_another_replica_le
     assert_eq!(of(&partitions, 0).unwrap().log_end_offset(), Offset(1));
     assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
     let known = led(&image, 1, NOBODY, LOST);
-    change(&partitions, &image, &known);
+    partitions.apply(&known);
     assert!(names(&disk, FOLDERS[1]).is_empty(), "a new log would pass for one that may lead");
-    change(&partitions, &known, &led(&known, 1, 2, LOST));
+    partitions.apply(&led(&known, 1, 2, LOST));
     assert_eq!(of(&partitions, 1).unwrap().log_end_offset(), Offset(0));
 }
 
@@ -66,7 +66,7 @@ async fn emptied_directory_has_lost_all_of_its_logs() {
     let again = open(&disk, &led(&image, 1, NOBODY, LOST), &[]).await;
     assert_eq!(of(&again, 1).err(), Some(ErrorCode::KafkaStorageError), "it is still lost");
     // A person accepts the loss.
-    change(&again, &led(&image, 1, NOBODY, LOST), &led(&image, 1, 1, UNASSIGNED));
+    again.apply(&led(&image, 1, 1, UNASSIGNED));
     assert_eq!(produce(&of(&again, 1).unwrap(), crate::partition::now()), Offset(0));
 }
 
@@ -79,7 +79,7 @@ async fn log_of_a_directory_that_is_missing_waits_for_it_while_nobody_leads() {
     let partitions = open(&disk, &gone, &[]).await;
     assert_eq!(reported(&partitions), [], "the controller sees it by the registration");
     assert_eq!(of(&partitions, 0).err(), Some(ErrorCode::KafkaStorageError));
-    change(&partitions, &gone, &led(&gone, 0, 2, elsewhere));
+    partitions.apply(&led(&gone, 0, 2, elsewhere));
     assert_eq!(of(&partitions, 0).unwrap().log_end_offset(), Offset(0));
     assert_eq!(reported(&partitions).len(), 1, "the controller learns where it is");
 }

@@ -37,7 +37,7 @@ async fn a_replica_moves_once_the_controller_knows_and_keeps_its_records() {
     assert_eq!((partition.future_log().unwrap().lag, partition.dir().id), (0, IDS[0]));
     assert_eq!(partitions.assignments().waiting().len(), 1);
     fill(&partition, 2);
-    change(&partitions, &before, &after);
+    partitions.apply(&after);
     copy(&partitions);
     assert_eq!(partition.dir().id, IDS[1]);
     assert!(partition.future_log().is_none());
@@ -64,7 +64,7 @@ async fn a_replica_moves_whose_first_records_were_deleted_up_to_the_middle_of_a_
     partition.move_start(Offset(3)).unwrap();
     begin(&partitions, FOLDERS[1]).unwrap();
     copy(&partitions);
-    change(&partitions, &before, &after);
+    partitions.apply(&after);
     copy(&partitions);
     assert_eq!(partition.dir().id, IDS[1]);
     assert_eq!((partition.log_start_offset(), partition.log_end_offset()), (Offset(3), Offset(4)));
@@ -122,7 +122,7 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
     assert_eq!(partition.compact(&plan, limits, &mut |_| true).unwrap(), None, "planned before the move");
     assert!(!partitions.compact_dirtiest(1, &Default::default()));
     copy(&partitions);
-    change(&partitions, &before, &after);
+    partitions.apply(&after);
     copy(&partitions);
     assert_eq!(partition.dir().id, IDS[1]);
     assert!(partitions.compact_dirtiest(1, &Default::default()), "it has come");
@@ -139,7 +139,7 @@ async fn what_a_follower_cuts_off_is_cut_off_the_copy() {
     partition.follow(LeaderEpoch(1), 1);
     partition.cut(LeaderEpoch(1), Cut::At(Offset(2))).unwrap();
     assert_eq!(partition.future_log().unwrap().lag, 0);
-    change(&partitions, &before, &after);
+    partitions.apply(&after);
     copy(&partitions);
     assert_eq!((partition.dir().id, partition.log_end_offset()), (IDS[1], Offset(2)));
 }
@@ -177,7 +177,7 @@ async fn a_start_goes_on_with_a_move_and_a_replica_to_come_goes_where_it_is_wish
     copy(&again);
     assert_eq!(of(&again, 0).unwrap().dir().id, IDS[1]);
     assert_eq!(again.move_replica(TOPIC, PartitionIndex(1), FOLDERS[1]), Err(ErrorCode::ReplicaNotAvailable));
-    change(&again, &assigned, &mk_image(&[IDS[1], UNASSIGNED]));
+    again.apply(&mk_image(&[IDS[1], UNASSIGNED]));
     assert_eq!(of(&again, 1).unwrap().dir().id, IDS[1]);
 }
 
@@ -201,7 +201,7 @@ fn a_move_cut_off_at_any_write_loses_nothing() {
                     0 => begin(&partitions, FOLDERS[1]).map_err(|code| anyhow::anyhow!("{code}"))?,
                     1 => {
                         is_told = true;
-                        change(&partitions, &before, &after);
+                        partitions.apply(&after);
                     }
                     _ => {}
                 }

@@ -198,13 +198,14 @@ fn transactions_that_ended_before_a_cut_stay_decided() {
     marker.push_control(ControlRecordType::Commit, NOW, &[0; 6]);
     let (record, marker) = (*record.build().header(), *marker.build().header());
     let log = [record, BatchHeader { base_offset: Offset(1), ..marker }];
-    let replay = |replica: &mut Replica| log.iter().filter_map(|header| replica.replay(header, NOW)).count();
-    assert_eq!(replay(&mut replica), 1);
-    replica.replay(&BatchHeader { base_offset: Offset(2), ..*mk_batch(0, 0, 1).header() }, NOW);
+    let replay =
+        |replica: &mut Replica| log.iter().for_each(|header| replica.apply(header, header.base_offset, NOW));
+    replay(&mut replica);
+    replica.apply(mk_batch(0, 0, 1).header(), Offset(2), NOW);
     replica.learn_high_watermark(Offset(2));
     assert_eq!(replica.last_stable_offset(), Offset(2));
     replica.truncated(Offset(2));
-    assert_eq!(replay(&mut replica), 1);
+    replay(&mut replica);
     assert_eq!(replica.last_stable_offset(), Offset(2));
 }
 

@@ -162,7 +162,7 @@ fn restarted(replica: &Replica, snapshot: &Producers, tail: &[Written]) -> Repli
     snapshot.iter().for_each(|producer| rebuilt.restore(producer));
     for written in tail {
         let batch = written.batch.stamped(Offset(written.offset), LeaderEpoch(0));
-        rebuilt.replay(batch.header(), written.at);
+        rebuilt.apply(batch.header(), batch.header().base_offset, written.at);
     }
     lead(&mut rebuilt, mk_leadership(0, &[1]));
     rebuilt

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use milena_core::metadata::directory::is_reserved;
-use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage};
+use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::messages::metadata_records::{
     ConfigRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,
 };
@@ -82,7 +82,7 @@ impl Node {
             self.recreate_topic();
         }
         self.partitions = recovered.ok();
-        self.publish(&MetadataImage::default());
+        self.publish();
         self.partitions.is_some()
     }
 
@@ -106,7 +106,7 @@ impl Node {
     pub(super) fn recreate_topic(&mut self) {
         self.topics_created += 1;
         let topic_id = Uuid::from_u128(self.topics_created << 64 | 1);
-        let before = std::mem::take(&mut self.image);
+        self.image = MetadataImage::default();
         self.replay(TopicRecord { name: TOPIC.into(), topic_id }.into());
         let partition = PartitionRecord {
             topic_id,
@@ -123,7 +123,7 @@ impl Node {
             let (resource_name, name, value) = (TOPIC.into(), name.into(), Some(value.into()));
             self.replay(ConfigRecord { resource_type: 2, resource_name, name, value }.into());
         }
-        self.publish(&before);
+        self.publish();
     }
 
     pub(super) fn elect(&mut self, leader: NodeId) {
@@ -153,18 +153,18 @@ impl Node {
     }
 
     fn change(&mut self, change: PartitionChangeRecord) {
-        let (before, topic_id) = (self.image.clone(), self.image.topic(TOPIC).unwrap().id.0);
+        let topic_id = self.image.topic(TOPIC).unwrap().id.0;
         self.replay(PartitionChangeRecord { topic_id, partition_id: 0, ..change }.into());
-        self.publish(&before);
+        self.publish();
     }
 
     fn replay(&mut self, record: MetadataRecord) {
         self.image.replay(self.image.next_offset(), &record).unwrap();
     }
 
-    fn publish(&self, before: &MetadataImage) {
+    fn publish(&self) {
         if let Some(partitions) = &self.partitions {
-            partitions.apply(&MetadataDelta::between(before, &self.image), &self.image);
+            partitions.apply(&self.image);
         }
     }
 

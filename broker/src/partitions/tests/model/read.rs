@@ -92,7 +92,8 @@ impl Consumed {
             }
         }
         assert_eq!(unexplained, BTreeMap::new(), "{isolation:?} returns records that are not in the log");
-        if isolation == Isolation::Committed {
+        // A restart can set the high watermark back below the records that replaced others.
+        if isolation == Isolation::Committed && high_watermark >= expected.cleaned_end {
             table.retain(|_, value| value.is_some());
             expected_table.retain(|_, value| value.is_some());
             assert_eq!(table, expected_table, "the last value of each key");

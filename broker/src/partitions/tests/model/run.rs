@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use milena_core::metadata::directory::is_reserved;
+use milena_core::metadata::directory::{INCOMPLETE, is_reserved};
 use milena_protocol::NodeId;
 use milena_storage::{Disk as _, Open, Survival, dir};
 use rustix::io::Errno;
@@ -237,21 +237,22 @@ impl Run {
         expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
         self.has_failed.set(false);
         let reported = std::mem::take(&mut self.node.borrow_mut().reported);
-        if end < self.stored_high_watermark.take() {
-            assert!(
-                reported.iter().any(|it| is_reserved(*it)),
-                "the loss of committed records is not reported"
-            );
-        }
+        let is_reported = reported.contains(&INCOMPLETE);
+        assert!(
+            is_reported || end >= self.stored_high_watermark.take(),
+            "the loss of committed records is not reported"
+        );
+        assert!(!is_reported || end < expected_end, "a loss is reported, but the log is whole");
+        self.stored_high_watermark.set(0);
         let starts = expected.start_min..=expected.start_max;
         assert!(starts.contains(&start), "the log starts at {start}, not in {starts:?}");
         let progress = partition.progress();
         let (high_watermark, stable_end) = (progress.high_watermark.0, progress.last_stable_offset.0);
         assert!((start..=end).contains(&high_watermark), "high watermark {high_watermark} of {start}..{end}");
         assert!(!progress.is_leader || high_watermark == end, "the only replica in sync commits everything");
-        // A transaction whose records are all deleted may be forgotten.
+        // A transaction whose records are all deleted or compacted may be forgotten.
         let stable_ends = [0, start].map(|from| expected.stable_end(from, high_watermark).max(start));
-        let stable_ends = stable_ends[0]..=stable_ends[1];
+        let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
         assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
         consume(&partition, Isolation::Committed).unwrap().compare(&expected, high_watermark);
         let consumed = consume(&partition, Isolation::LogEnd).unwrap();

@@ -14,7 +14,7 @@ use super::super::steps::{Kind, NewBatch, Operation};
 use super::Run;
 use crate::partition::tests::UNCHECKED;
 use crate::partition::{Cut, Isolation, ProduceTerms};
-use crate::partitions::NewStart;
+use crate::partitions::{NewStart, Truncation};
 
 const TERMS: ProduceTerms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
 
@@ -30,6 +30,7 @@ impl Run {
             Operation::Retention => {
                 let start = self.allow_retention();
                 partitions.clean();
+                self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
                 let is_done = partition.log_start_offset().0 >= start;
                 assert!(is_done || self.has_failed.get(), "retention keeps records below {start}");
             }
@@ -83,12 +84,25 @@ impl Run {
             }
             _ => self.send(&batch.bytes),
         };
+        if appended == Err(ErrorCode::OutOfOrderSequenceNumber)
+            && self.may_have_forgotten(new.kind, batch.base)
+        {
+            self.expected.borrow_mut().batches.pop();
+            return None;
+        }
         let Some(appended) = self.succeeded(appended) else {
             self.allow_end(batch.base);
             return None;
         };
         assert_eq!(appended.base_offset.0, batch.base, "offset of an append");
         Some(())
+    }
+
+    /// Whether the replica may know nothing of a producer's batches below `end`.
+    fn may_have_forgotten(&self, kind: Kind, end: i64) -> bool {
+        let (expected, start) = (self.expected.borrow(), self.partition().log_start_offset().0);
+        let mut remaining = expected.batches.iter().filter(|batch| batch.end() > start && batch.base < end);
+        expected.has_rebuilt_producers && remaining.all(|batch| batch.kind != kind)
     }
 
     fn send(&self, batch: &RecordBatch) -> Result<crate::partition::Appended, ErrorCode> {
@@ -98,9 +112,8 @@ impl Run {
 
     fn retry(&self, producer: u8) {
         let expected = self.expected.borrow().clone();
-        let start = self.partition().log_start_offset().0;
         let last = expected.batches.iter().rfind(|batch| batch.kind == Kind::Idempotent(producer));
-        if let Some(last) = last.filter(|last| last.end() > start || !expected.has_rebuilt_producers)
+        if let Some(last) = last.filter(|last| !self.may_have_forgotten(last.kind, last.end()))
             && let Some(appended) = self.succeeded(self.send(&last.bytes))
         {
             assert_eq!(appended.base_offset.0, last.base, "a retry is a duplicate");
@@ -129,8 +142,8 @@ impl Run {
         let floor = expected.cleaned_end.max(expected.start_max);
         let ends = expected.batches.iter().rev().map(|batch| batch.end()).chain([0]).take(count + 1);
         let Some(end) = ends.filter(|end| *end >= floor).last() else { return };
-        let truncated = partition.cut(partition.progress().leader_epoch, Cut::At(Offset(end)));
-        self.succeeded(partitions.note_recovery_points());
+        let (leader_epoch, cut) = (partition.progress().leader_epoch, Cut::At(Offset(end)));
+        let truncated = partitions.truncate(&[Truncation { partition, leader_epoch, cut }]).remove(0);
         expected.has_rebuilt_producers = true;
         match self.succeeded(truncated) {
             Some(position) => expected.end_at(position.log_end.0, end..=end),
@@ -145,6 +158,7 @@ impl Run {
         let start_max = self.expected.borrow().start_max.max(offset.0);
         self.expected.borrow_mut().start_max = start_max;
         let moved = partitions.move_starts(vec![Ok(NewStart { partition, offset })]).remove(0);
+        self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
         if let Some(start) = self.succeeded(moved) {
             assert!(start >= offset, "DeleteRecords returns {start} for {offset}");
             self.expected.borrow_mut().start_min = start.0;

@@ -1,0 +1,147 @@
+//! The two results of a failed disk call of a partition.
+//!
+//! | result | cause | consequence |
+//! |---|---|---|
+//! | undone | a full disk or too many open files, and the log is as before | the request gets KAFKA_STORAGE_ERROR |
+//! | closed | any other failure; appends that are undone for [`UNDONE_MS_MAX`] while another replica can take over | the replica serves nothing until `partitions::offline` has opened it again |
+//!
+//! The log decides between the two. This module informs the log directory, the waiting requests and the operator.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use milena_core::partition::Replica;
+use milena_protocol::{ErrorCode, Timestamp};
+use milena_storage::{Log, StorageError};
+
+use super::Partition;
+
+/// How long appends may fail before the replica leaves its work to the others.
+const UNDONE_MS_MAX: i64 = 2_000;
+
+/// A failed change of a log whose consequences are already in effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("the change was undone")]
+    Undone,
+    #[error("the log is closed")]
+    Closed,
+}
+
+impl From<Failure> for ErrorCode {
+    fn from(_: Failure) -> Self {
+        Self::KafkaStorageError
+    }
+}
+
+/// The reason why a replica was closed.
+#[derive(Debug, Clone)]
+pub(crate) struct CloseCause {
+    pub(crate) message: String,
+    pub(crate) is_damage: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    close_cause: OnceLock<CloseCause>,
+    /// The time of the first append that was undone since the last successful one, or 0.
+    undone_since: AtomicI64,
+    /// An error was logged since the last successful change. Repetitions are not logged.
+    has_logged: AtomicBool,
+}
+
+impl Partition {
+    /// Runs a change of the log and handles its error.
+    pub(super) fn change_log<T>(
+        &self,
+        change: impl FnOnce(&Log) -> Result<T, StorageError>,
+    ) -> Result<T, Failure> {
+        let log = self.log();
+        let changed = change(&log).map_err(|error| self.handle(&log, &error))?;
+        if self.failures.has_logged.load(Ordering::Relaxed) {
+            self.failures.has_logged.store(false, Ordering::Relaxed);
+        }
+        Ok(changed)
+    }
+
+    /// Runs a read of the log and handles its error.
+    pub(super) fn read_log<T>(
+        &self,
+        read: impl FnOnce(&Log) -> Result<T, StorageError>,
+    ) -> Result<T, ErrorCode> {
+        let log = self.log();
+        read(&log).map_err(|error| match error {
+            StorageError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+            error => self.handle(&log, &error).into(),
+        })
+    }
+
+    pub(super) fn handle(&self, log: &Log, error: &StorageError) -> Failure {
+        if !std::ptr::eq(log, &**self.log()) {
+            // A move has replaced the log meanwhile.
+            return Failure::Undone;
+        }
+        let dir = self.dir();
+        let is_of_directory = dir.health.report(error);
+        if log.is_retired() {
+            return Failure::Closed;
+        }
+        if log.is_closed() || !dir.is_online() {
+            let is_damage = matches!(error, StorageError::Corrupt { .. });
+            return self.close_after_failure(CloseCause { message: error.to_string(), is_damage });
+        }
+        if !is_of_directory && !self.failures.has_logged.swap(true, Ordering::Relaxed) {
+            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "disk call failed; the log is unchanged");
+        }
+        Failure::Undone
+    }
+
+    /// A full directory is not covered here: it gives up all of its leaderships at once.
+    pub(super) fn close_if_appends_keep_failing(
+        &self,
+        state: &Replica,
+        appended: Result<(), Failure>,
+        now: Timestamp,
+    ) -> Result<(), Failure> {
+        let undone_since = &self.failures.undone_since;
+        if appended != Err(Failure::Undone) || self.dir().health.is_full() {
+            undone_since.store(0, Ordering::Relaxed);
+            return appended;
+        }
+        let Err(since) = undone_since.compare_exchange(0, now.0, Ordering::Relaxed, Ordering::Relaxed) else {
+            return appended;
+        };
+        let has_others = state.is_follower() || state.isr().len() > 1;
+        if has_others && now.ms_since(Timestamp(since)) >= UNDONE_MS_MAX {
+            return Err(self.close_for("appends keep failing"));
+        }
+        appended
+    }
+
+    /// Closes a replica whose log is intact but which must not continue.
+    pub(crate) fn close_for(&self, reason: &str) -> Failure {
+        self.close_after_failure(CloseCause { message: reason.to_owned(), is_damage: false })
+    }
+
+    fn close_after_failure(&self, cause: CloseCause) -> Failure {
+        let (dir, error) = (self.dir(), cause.message.clone());
+        if self.failures.close_cause.set(cause).is_ok() && dir.is_online() {
+            tracing::error!(topic = %self.topic, partition = self.index.0, error, "closing log after a failure");
+        }
+        self.progress.send_modify(|progress| progress.has_failed = true);
+        dir.has_closed_logs.store(true, Ordering::Release);
+        Failure::Closed
+    }
+
+    /// The reason why the replica is closed, if it is.
+    pub(crate) fn close_cause(&self) -> Option<&CloseCause> {
+        self.failures.close_cause.get()
+    }
+
+    /// Fails the waiting requests and stops all work on the log, so that its directory can be opened again. Blocks.
+    pub(crate) fn abandon(&self) {
+        self.progress.send_modify(|progress| progress.has_failed = true);
+        self.retire(|_| ());
+        self.log().abandon();
+    }
+}

@@ -1,0 +1,100 @@
+//! The producer state of a replica as its log sees it: snapshots, and the batches that the log applies.
+
+use milena_core::partition::{BatchMetadata, Marker, Replica, Restored};
+use milena_protocol::records::BatchHeader;
+use milena_protocol::{Offset, Timestamp};
+use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
+
+/// Offsets at the end of a log that are searched for the batches and the ends of transactions that a snapshot lacks.
+const RECALLED_OFFSETS: i64 = 100_000;
+
+pub(super) struct ReplicaProducers<'a> {
+    pub(super) replica: &'a mut Replica,
+    pub(super) now: Timestamp,
+    /// [`Marker::has_own_epoch`] of a marker that this leader appends. The batch does not contain it.
+    pub(super) has_own_epoch: bool,
+}
+
+impl<'a> ReplicaProducers<'a> {
+    pub(super) fn new(replica: &'a mut Replica, now: Timestamp) -> Self {
+        Self { replica, now, has_own_epoch: false }
+    }
+}
+
+impl ProducerState for ReplicaProducers<'_> {
+    fn snapshot(&self) -> Option<Vec<ProducerEntry>> {
+        Some(self.replica.producers().iter().map(to_entry).collect())
+    }
+
+    fn restore(&mut self, entries: Vec<ProducerEntry>) {
+        entries.iter().for_each(|entry| self.replica.restore(from_entry(entry, self.now)));
+    }
+
+    fn apply(&mut self, header: &BatchHeader, marker: Option<milena_storage::Marker>) {
+        self.replica.apply(header, header.base_offset, self.now);
+        if let Some(milena_storage::Marker { coordinator_epoch, .. }) = marker {
+            self.replica.marked(header, Marker { coordinator_epoch, has_own_epoch: self.has_own_epoch });
+        }
+    }
+}
+
+/// Restores the producers of a replica that has none.
+pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Result<(), StorageError> {
+    let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;
+    let has_markers = || replica.producers().iter().any(|producer| producer.coordinator_epoch >= 0);
+    if replica.high_watermark() < snapshot_offset && has_markers() {
+        replica.recall_endings(&producer_batches_before(log, snapshot_offset)?);
+    }
+    Ok(())
+}
+
+/// Restores, from the end of the log, the batches of each producer before the one that its snapshot holds.
+pub(super) fn recall_batches(log: &Log, replica: &mut Replica) -> Result<(), StorageError> {
+    producer_batches_before(log, log.end_offset())?.iter().rev().for_each(|header| replica.recall(header));
+    Ok(())
+}
+
+fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
+    let (from, mut headers) = ((end + -RECALLED_OFFSETS).max(log.start_offset()), Vec::new());
+    let is_wanted = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
+    log.headers_from(from, |header| headers.extend(is_wanted(header).then_some(*header)))?;
+    Ok(headers)
+}
+
+fn from_entry(entry: &ProducerEntry, now: Timestamp) -> Restored {
+    let batch = BatchMetadata {
+        last_sequence: entry.last_sequence,
+        last_offset: entry.last_offset,
+        offset_delta: entry.offset_delta,
+        timestamp: entry.timestamp,
+    };
+    Restored {
+        producer_id: entry.producer_id,
+        epoch: entry.epoch,
+        last_batch: (entry.last_sequence >= 0).then_some(batch),
+        last_seen: now,
+        last_timestamp: entry.timestamp,
+        transaction_start: Some(entry.transaction_start).filter(|start| start.0 >= 0),
+        coordinator_epoch: entry.coordinator_epoch,
+    }
+}
+
+fn to_entry(producer: Restored) -> ProducerEntry {
+    let none = BatchMetadata {
+        last_sequence: -1,
+        last_offset: Offset::NONE,
+        offset_delta: 0,
+        timestamp: producer.last_timestamp,
+    };
+    let batch = producer.last_batch.unwrap_or(none);
+    ProducerEntry {
+        producer_id: producer.producer_id,
+        epoch: producer.epoch,
+        last_sequence: batch.last_sequence,
+        last_offset: batch.last_offset,
+        offset_delta: batch.offset_delta,
+        timestamp: batch.timestamp,
+        coordinator_epoch: producer.coordinator_epoch,
+        transaction_start: producer.transaction_start.unwrap_or(Offset::NONE),
+    }
+}

@@ -1,0 +1,72 @@
+//! Deletion at the start of a partition: retention, DeleteRecords, and the files of deleted segments.
+
+use milena_protocol::{ErrorCode, Offset};
+use milena_storage::Retention;
+
+use super::{Failure, Partition, ReplicaProducers, now};
+
+impl Partition {
+    /// Deletes the segments that the topic's retention no longer keeps, and returns their number.
+    pub(crate) fn clean(&self) -> Result<usize, Failure> {
+        let (config, now) = (self.config.load(), now());
+        if !config.cleanup_delete {
+            return Ok(0);
+        }
+        let retention = Retention {
+            age_ms_max: (config.retention_ms >= 0).then_some(config.retention_ms),
+            bytes_max: u64::try_from(config.retention_bytes).ok(),
+        };
+        let deleted = self.in_folder(|| {
+            let rolled = {
+                let mut state = self.lock();
+                let high_watermark = state.high_watermark();
+                let producers = ReplicaProducers::new(&mut state, now);
+                self.change_log(|log| log.roll_if_expired(now, retention, high_watermark, &producers))
+            };
+            // The flush keeps the producer state through a power loss. A full disk must lose segments without either step.
+            let prepared = rolled.and_then(|()| self.flush_if_old());
+            let deleted = self.change_log(|log| log.delete_old(now, retention, self.high_watermark()));
+            self.publish(&self.lock());
+            prepared.and(deleted)
+        })?;
+        Ok(deleted.unwrap_or(0))
+    }
+
+    /// `file.delete.delay.ms`.
+    pub(crate) fn file_delete_delay_ms(&self) -> i64 {
+        self.config.load().file_delete_delay_ms
+    }
+
+    /// Removes the files of deleted segments after `file.delete.delay.ms`.
+    pub(crate) fn sweep(&self) -> Result<(), Failure> {
+        self.in_folder(|| self.change_log(|log| log.sweep(now()))).map(drop)
+    }
+
+    /// The log start offset after the records below `wanted` are deleted. -1 stands for the high watermark.
+    pub(crate) fn plan_new_start(&self, wanted: Offset) -> Result<Offset, ErrorCode> {
+        let config = self.config.load();
+        self.lock().plan_new_start(wanted, config.cleanup_compact && !config.cleanup_delete)
+    }
+
+    /// Moves the log start offset up to `offset`, deletes the segments below, and returns the log start offset.
+    pub(crate) fn move_start(&self, offset: Offset) -> Result<Offset, ErrorCode> {
+        let moved = self.in_folder(|| {
+            // A truncation since the plan may have put uncommitted records at these offsets.
+            if offset > self.high_watermark() {
+                return Err(ErrorCode::OffsetOutOfRange);
+            }
+            let unsynced = self.recovery_point() + 1..=offset;
+            if !unsynced.is_empty()
+                && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset))
+            {
+                // The snapshot of the new first segment replaces the deleted batches. A full disk goes on without it.
+                self.flush().ok();
+            }
+            let moved = self.change_log(|log| log.advance_start(offset));
+            self.publish(&self.lock());
+            Ok(moved?)
+        });
+        moved?.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        Ok(self.log().start_offset())
+    }
+}
