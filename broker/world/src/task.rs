@@ -1,9 +1,12 @@
 //! Tasks of hosts: what `tokio::spawn` and its kin are to a process that runs on a machine.
 
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::{CURRENT, HostId, SKEW_MS, State, with};
@@ -13,6 +16,13 @@ const YIELD_ONE_IN: u64 = 16;
 /// Work that blocks is slow once in so many times, and then takes up to so long.
 const SLOW_ONE_IN: u64 = 4;
 const SLOW_MS_MAX: u64 = 50;
+
+/// Runs a closure of [`spawn_blocking`]. The future resolves when the closure has returned. The closure does not panic.
+pub type BlockingRunner = fn(Box<dyn FnOnce() + Send>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+
+thread_local! {
+    static BLOCKING_RUNNER: Cell<Option<BlockingRunner>> = const { Cell::new(None) };
+}
 
 /// Runs a future on the host whose task calls.
 ///
@@ -46,9 +56,26 @@ where
     task
 }
 
-/// Runs work that blocks: at once, in the next turn, for nothing blocks here.
+/// Runs blocking work in a new task: in one step, unless [`set_blocking_runner`] was called.
 pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
-    spawn(async move { work() })
+    let Some(runner) = BLOCKING_RUNNER.get() else { return spawn(async move { work() }) };
+    spawn(async move {
+        let (sender, receiver) = oneshot::channel();
+        runner(Box::new(move || drop(sender.send(catch_unwind(AssertUnwindSafe(work)))))).await;
+        let result = receiver.await.expect("the runner has run the closure");
+        result.unwrap_or_else(|panic| resume_unwind(panic))
+    })
+}
+
+/// Passes all later work of [`spawn_blocking`] to `runner`, which can suspend it while other tasks run.
+pub fn set_blocking_runner(runner: BlockingRunner) {
+    BLOCKING_RUNNER.set(Some(runner));
+}
+
+/// Calls `work` as a task of `host`, with that host's clock.
+pub fn enter<R>(host: HostId, work: impl FnOnce() -> R) -> R {
+    let _here = Here::at(host, with(|world| world.hosts[host.0].skew_ms));
+    work()
 }
 
 /// Does `work`.
