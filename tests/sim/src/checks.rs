@@ -19,13 +19,13 @@ use milena_broker::inspect::{Replica, Sight};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use milena_storage::Survival;
 
 use crate::counters::count;
 use crate::disk::{DATA, batches_of, folder, values};
 use crate::fencing::Fencing;
 use crate::history::{History, Place};
 use crate::node::Node;
+use crate::storage::Model;
 use crate::transactions::Invariants;
 
 /// Images that are compared with those of others.
@@ -48,9 +48,14 @@ pub(crate) struct Checks {
     newest: Offset,
     fencing: Fencing,
     transactions: Invariants,
+    storage: Option<Model>,
 }
 
 impl Checks {
+    pub(crate) fn new(storage: Model) -> Self {
+        Self { storage: Some(storage), ..Self::default() }
+    }
+
     /// After a step.
     pub(crate) fn step(
         &mut self,
@@ -67,6 +72,9 @@ impl Checks {
                 self.fencing.image(nodes, &newest);
             }
             let replicas = sight.replicas();
+            if !replicas.is_empty() {
+                node.end_damage();
+            }
             self.transactions.stable(node, &replicas, history, written);
             // Few steps change a replica.
             if self.replicas.get(&(node.id, node.process)) != Some(&replicas) {
@@ -173,6 +181,9 @@ impl Checks {
             // Who learns late that it led for a while may lack what its successors have acknowledged since.
             let has_successor =
                 self.leaders.range((key, epoch)..).nth(1).is_some_and(|((next, _), _)| *next == key);
+            if let Some(storage) = self.storage.as_ref().filter(|_| is_new && !has_successor) {
+                storage.check_leader(replica.topic_id, node.id, replica.log_end.0);
+            }
             if is_new && !has_successor && places.contains(&place) {
                 count("leaders of partitions", 1);
                 let log = values(&log_of(node, &place)).collect();
@@ -193,9 +204,7 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> Vec<String> {
 
 /// What the disk of a node holds of a partition, whatever the disk refuses at the moment.
 pub(crate) fn log_of(node: &Node, (topic, index): &Place) -> Vec<RecordBatch> {
-    let copied = node.had_errors.then(|| node.disk.crash(Survival::All));
-    let disk = copied.as_ref().unwrap_or(&node.disk);
-    batches_of(disk, &folder(disk, topic, *index))
+    batches_of(&node.disk, &folder(&node.disk, topic, *index))
 }
 
 /// Whether every partition has all its replicas in sync, led by the first of them that can, as a controller that leads knows.
@@ -205,7 +214,10 @@ pub(crate) fn is_whole(nodes: &[Node]) -> bool {
     let image = active.image();
     let is_alive = |node: &Node| {
         let id = NodeId(i32::try_from(node.id).unwrap_or(-1));
-        node.is_up && !node.is_stopped() && image.broker(id).is_some_and(|broker| !broker.fenced)
+        node.is_up
+            && !node.is_stopped()
+            && !node.is_in_doubt()
+            && image.broker(id).is_some_and(|broker| !broker.fenced)
     };
     let is_ready = |sight: &Sight| sight.is_ready() && sight.image().next_offset() == image.next_offset();
     let is_in_sync = image.topics().all(|topic| {

@@ -9,6 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use milena_protocol::Timestamp;
 use milena_world::Random;
 use tokio::time::Instant;
 
@@ -43,6 +44,11 @@ pub(crate) fn limit(seconds: u32) {
 /// Time passes from here on. To be called in the runtime of the world.
 pub(crate) fn begin() {
     BEGAN.set(Some(Instant::now()));
+}
+
+/// The time of day on the host whose task calls.
+pub(crate) fn now() -> Timestamp {
+    Timestamp(milena_world::time_of_day(since_begin()).as_millis() as i64)
 }
 
 fn since_begin() -> Duration {

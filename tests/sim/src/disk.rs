@@ -1,68 +1,23 @@
 //! The disks of the nodes: in memory, kept over a restart, and read from the side by the checks.
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use milena_protocol::records::{RecordBatch, batches};
-use milena_storage::disk::DirEntry;
-use milena_storage::{Disk, DiskFile, MemDisk, Open};
+use milena_storage::{Disk, MemDisk};
+
+mod damage;
+mod faulty;
+mod injector;
+
+pub(crate) use damage::Damage;
+pub(crate) use faulty::FaultyDisk;
+pub(crate) use injector::{Call, Full, Injector};
 
 /// Where every node keeps its metadata log, and partitions.
 pub(crate) const DATA: &str = "/data";
 /// Where some keep partitions alone, on a disk of its own.
 pub(crate) const SECOND: &str = "/second";
-
-/// A disk that forgets votes: the file that holds them never takes its place. One of the mistakes that are built in.
-#[derive(Debug)]
-pub(crate) struct Forgetful(pub(crate) MemDisk);
-
-impl Disk for Forgetful {
-    fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
-        self.0.open(path, open)
-    }
-
-    fn boot_id(&self) -> Option<String> {
-        self.0.boot_id()
-    }
-
-    fn file_id(&self, path: &Path) -> Option<String> {
-        self.0.file_id(path)
-    }
-
-    fn mount_id(&self, path: &Path) -> Option<String> {
-        self.0.mount_id(path)
-    }
-
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.create_dir_all(path)
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.0.list(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if to.ends_with("quorum-state") { self.0.remove_file(from) } else { self.0.rename(from, to) }
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.0.remove_file(path)
-    }
-
-    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.remove_dir_all(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_dir(path)
-    }
-
-    fn sync_all(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_all(path)
-    }
-}
 
 /// A record of a partition, as the clients of the simulation write them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,13 +40,18 @@ impl Value {
     }
 }
 
+/// The segment files of a log, in order.
+fn segments_of(disk: &MemDisk, folder: &Path) -> Vec<PathBuf> {
+    let names = disk.list(folder).unwrap_or_default().into_iter().map(|entry| entry.name);
+    let mut paths: Vec<_> =
+        names.filter(|name| name.ends_with(".log")).map(|name| folder.join(name)).collect();
+    paths.sort();
+    paths
+}
+
 /// The batches of a log, in order, whatever is damaged left out.
 pub(crate) fn batches_of(disk: &MemDisk, folder: &Path) -> Vec<RecordBatch> {
-    let mut names: Vec<_> =
-        disk.list(folder).unwrap_or_default().into_iter().map(|entry| entry.name).collect();
-    names.retain(|name| name.ends_with(".log"));
-    names.sort();
-    let contents = names.into_iter().filter_map(|name| disk.read(&folder.join(name)).ok());
+    let contents = segments_of(disk, folder).into_iter().filter_map(|path| disk.read(&path).ok());
     contents.flat_map(|bytes| batches(Bytes::from(bytes)).map_while(Result::ok).collect::<Vec<_>>()).collect()
 }
 

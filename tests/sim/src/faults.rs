@@ -8,7 +8,7 @@
 //! | a node is cut from another or from all, in one direction or both | healing; what was sent meanwhile arrives then |
 //! | connections are reset | - |
 //! | the network is slow | an ordinary one |
-//! | a disk is full, or fails | room; a start, as the broker ends |
+//! | a disk is full, fails, or holds a damaged log: see [`disks`] | room; a start |
 //! | a disk is lost: see [`losses`] | a start; a disk that was not mounted comes back later |
 //! | a clock is wrong | - |
 
@@ -16,21 +16,24 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-use milena_storage::{Call, Survival};
+use milena_storage::Survival;
 use milena_world::Random;
 use tokio::time::{Instant, sleep_until};
 
 use crate::checks;
 use crate::counters::count;
+use crate::features::{Feature, Features, occur};
 use crate::history::History;
 use crate::node::Node;
 use crate::scenario::Nodes;
+use crate::storage::Workload;
 
+mod disks;
 mod losses;
 
 const LATENCY_MS: (u64, u64) = (1, 4);
-const EIO: i32 = 5;
-const ENOSPC: i32 = 28;
+/// Bounds of the time between two faults of the storage workload, in milliseconds.
+const STORAGE_PAUSE_MS: (u64, u64) = (50, 900);
 /// Bounds of the difference between a wrong clock and the right one, in milliseconds.
 const SKEW_MS_MAX: u64 = 20_000;
 
@@ -44,6 +47,7 @@ enum Undo {
     Heal(usize, usize),
     Hurry,
     Mend(usize),
+    RestartAfterEio(usize),
     /// The second disk is mounted again, or comes back as it was.
     Remount(usize),
 }
@@ -53,16 +57,28 @@ pub(crate) struct Faults {
     random: Random,
     nodes: Nodes,
     history: History,
+    features: Features,
+    workload: Workload,
     undo: BinaryHeap<Reverse<(Instant, Undo)>>,
     /// Faults come thick and fast, on the processes above all.
     is_storm: bool,
+    /// Faults of processes and of the network are rare, so that logs grow and all replicas are often in sync.
+    is_calm: bool,
 }
 
 impl Faults {
     /// A vote that is forgotten shows where votes are frequent.
-    pub(crate) fn new(mut random: Random, nodes: Nodes, history: History, forgets_votes: bool) -> Self {
+    pub(crate) fn new(
+        mut random: Random,
+        nodes: Nodes,
+        history: History,
+        workload: Workload,
+        forgets_votes: bool,
+    ) -> Self {
         let is_storm = random.one_in(3) || forgets_votes;
-        Self { random, nodes, history, undo: BinaryHeap::new(), is_storm }
+        let is_calm = !is_storm && !workload.topics.is_empty() && random.one_in(3);
+        let features = workload.features;
+        Self { random, nodes, history, features, workload, undo: BinaryHeap::new(), is_storm, is_calm }
     }
 
     /// Does faults for so long.
@@ -70,15 +86,28 @@ impl Faults {
         milena_world::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1);
         let end = Instant::now() + length;
         let mut next = Instant::now() + self.pause();
-        while next < end {
-            self.undo_until(next).await;
-            self.begin_one().await;
-            next += self.pause();
+        let mut next_storage = if self.workload.topics.is_empty() { end } else { next };
+        while next.min(next_storage) < end {
+            self.undo_until(next.min(next_storage)).await;
+            if next <= next_storage {
+                self.begin_one().await;
+                next += self.pause();
+            } else {
+                self.begin_storage_fault().await;
+                next_storage +=
+                    Duration::from_millis(self.random.between(STORAGE_PAUSE_MS.0, STORAGE_PAUSE_MS.1));
+            }
         }
     }
 
     fn pause(&mut self) -> Duration {
-        let (low, high) = if self.is_storm { (5, 500) } else { (50, 2_500) };
+        let (low, high) = if self.is_storm {
+            (5, 500)
+        } else if self.is_calm {
+            (500, 6_000)
+        } else {
+            (50, 2_500)
+        };
         Duration::from_millis(self.random.between(low, high))
     }
 
@@ -100,6 +129,7 @@ impl Faults {
         while let Some(Reverse((_, undo))) = self.undo.pop() {
             self.end_one(undo).await;
         }
+        self.nodes.borrow().iter().for_each(|node| node.injector.mend());
         self.mind_processes().await;
     }
 
@@ -113,9 +143,10 @@ impl Faults {
         for at in 0..self.count() {
             let ended = self.node(at, |node| node.ended().filter(|_| node.is_up));
             let Some(end) = ended else { continue };
-            let (is_leaving, had_errors) = self.node(at, |node| (node.is_leaving, node.had_errors));
+            let (is_leaving, had_errors) =
+                self.node(at, |node| (node.is_leaving, node.injector.had_errors()));
             match end {
-                Ok(()) => count("orderly ends", 1),
+                Ok(()) => occur(Feature::CleanStops, "orderly ends"),
                 Err(_) if had_errors => count("ends for a failed disk", 1),
                 Err(_) if is_leaving => count("ends of those that were leaving", 1),
                 Err(error) => self.history.violated(format!("node {} ended by itself: {error}", at + 1)),
@@ -161,12 +192,8 @@ impl Faults {
                     node.start();
                 }
             }),
-            Undo::Bounce(at) => {
-                if self.node(at, |node| node.is_up && !node.is_leaving) {
-                    self.kill(at).await;
-                    self.later(1, 10, Undo::Start(at));
-                }
-            }
+            Undo::Bounce(at) => self.bounce(at).await,
+            Undo::RestartAfterEio(at) => self.restart_after_eio(at).await,
             Undo::Resume(at) => self.node(at, |node| {
                 if node.is_stopped() {
                     milena_world::resume(node.host);
@@ -175,11 +202,14 @@ impl Faults {
             Undo::Heal(from, to) => milena_world::heal(self.host(from), self.host(to)),
             Undo::Remount(at) => self.remount(at).await,
             Undo::Hurry => milena_world::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1),
-            Undo::Mend(at) => self.node(at, |node| {
-                for call in [Call::Open, Call::Write, Call::Sync, Call::Rename] {
-                    node.disk.refuse(call, None);
-                }
-            }),
+            Undo::Mend(at) => self.node(at, |node| node.injector.mend()),
+        }
+    }
+
+    async fn bounce(&mut self, at: usize) {
+        if self.node(at, |node| node.is_up && !node.is_leaving) {
+            self.kill(at).await;
+            self.later(1, 10, Undo::Start(at));
         }
     }
 
@@ -191,7 +221,8 @@ impl Faults {
         let at = usize::try_from(self.random.below(self.count() as u64)).unwrap_or(0);
         let is_up = self.node(at, |node| node.is_up && !node.is_leaving);
         match if self.is_storm { self.random.below(12) } else { self.random.below(24) } {
-            10 if self.is_storm => self.race_votes().await,
+            0..=2 | 11 | 19..=23 if !self.features.has(Feature::Kills) => {}
+            10 if self.is_storm && self.features.has(Feature::Kills) => self.race_votes().await,
             11 if self.is_storm => self.lose_disk(at).await,
             20 => self.race_votes().await,
             21..=23 => self.lose_disk(at).await,
@@ -202,10 +233,7 @@ impl Faults {
             7 => self.cut(at, false),
             8 => self.isolate(at),
             9 => self.reset(at),
-            10 if is_up => {
-                count("orderly stops", 1);
-                self.node(at, Node::leave);
-            }
+            10 => self.leave(at),
             11 => self.crash_all().await,
             12 => self.slow(),
             13 if is_up => self.fill(at),
@@ -218,8 +246,15 @@ impl Faults {
         }
     }
 
+    fn leave(&mut self, at: usize) {
+        if self.features.has(Feature::CleanStops) && self.node(at, |node| node.is_up && !node.is_leaving) {
+            count("orderly stops", 1);
+            self.node(at, Node::leave);
+        }
+    }
+
     async fn crash(&mut self, at: usize) {
-        count("crashes of processes", 1);
+        occur(Feature::Kills, "crashes of processes");
         self.kill(at).await;
         let longest = if self.is_storm { 100 } else { 6_000 };
         self.later(1, longest, Undo::Start(at));
@@ -228,10 +263,15 @@ impl Faults {
     async fn crash_all(&mut self) {
         count("crashes of all processes", 1);
         for at in 0..self.count() {
-            if self.node(at, |node| node.is_up) {
-                self.kill(at).await;
-                self.later(1, 2_000, Undo::Start(at));
-            }
+            self.crash_briefly(at).await;
+        }
+    }
+
+    async fn crash_briefly(&mut self, at: usize) {
+        if self.node(at, |node| node.is_up) {
+            occur(Feature::Kills, "crashes of processes");
+            self.kill(at).await;
+            self.later(1, 2_000, Undo::Start(at));
         }
     }
 
@@ -251,10 +291,10 @@ impl Faults {
     }
 
     async fn lose_power(&mut self, at: usize) {
-        if !checks::is_whole(&self.nodes.borrow()) {
+        if !self.features.has(Feature::PowerLosses) || !checks::is_whole(&self.nodes.borrow()) {
             return;
         }
-        count("losses of power", 1);
+        occur(Feature::PowerLosses, "losses of power");
         let seed = self.random.draw();
         let survival = if self.random.one_in(4) { Survival::None } else { Survival::Some(seed) };
         self.power_off(at, survival).await;
@@ -307,34 +347,11 @@ impl Faults {
         self.later(500, 4_000, Undo::Hurry);
     }
 
-    fn fill(&mut self, at: usize) {
-        count("full disks", 1);
-        self.node(at, |node| {
-            node.had_errors = true;
-            node.disk.refuse(Call::Write, Some(ENOSPC));
-        });
-        self.later(50, 4_000, Undo::Mend(at));
-    }
-
-    /// What a disk that failed holds is in doubt, as after a loss of power. Its directory is offline until the next start.
-    fn fail_disk(&mut self, at: usize) {
-        if !checks::is_whole(&self.nodes.borrow()) {
-            return;
-        }
-        count("failing disks", 1);
-        let call =
-            *self.random.pick(&[Call::Write, Call::Sync, Call::Rename, Call::Open]).unwrap_or(&Call::Write);
-        self.node(at, |node| {
-            node.had_errors = true;
-            node.disk.refuse(call, Some(EIO));
-        });
-        self.later(50, 3_000, Undo::Mend(at));
-        self.later(3_000, 6_000, Undo::Bounce(at));
-    }
-
     fn skew(&mut self, at: usize) {
         count("wrong clocks", 1);
         let by = i64::try_from(self.random.below(2 * SKEW_MS_MAX)).unwrap_or(0);
-        milena_world::skew(self.host(at), by - i64::try_from(SKEW_MS_MAX).unwrap_or(0));
+        let skew_ms = by - i64::try_from(SKEW_MS_MAX).unwrap_or(0);
+        self.workload.model.clock_skewed(skew_ms);
+        milena_world::skew(self.host(at), skew_ms);
     }
 }

@@ -27,7 +27,7 @@ impl Fencing {
         for (id, epoch) in found_gone() {
             self.gone.insert((id, epoch));
             let Some(node) = nodes.iter().find(|node| node.id == id) else { continue };
-            let is_ending = node.is_leaving || node.had_errors || node.has_ended();
+            let is_ending = node.is_leaving || node.injector.had_errors() || node.has_ended();
             let lives = node.sight().and_then(|sight| sight.broker_epoch()) == Some(epoch);
             if lives && !is_ending {
                 history.violated(format!("broker {id} is declared dead in epoch {epoch}, and lives"));

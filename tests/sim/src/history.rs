@@ -37,6 +37,7 @@ impl History {
     pub(crate) fn violated(&self, what: String) {
         let mut told = self.told();
         if !told.violations.contains(&what) {
+            tracing::error!("simulation: violation: {what}");
             told.violations.push(what);
         }
     }

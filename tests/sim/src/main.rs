@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
+mod blocking;
 mod checks;
 mod clients;
 mod clock;
@@ -15,15 +16,18 @@ mod consumers;
 mod counters;
 mod disk;
 mod faults;
+mod features;
 mod fencing;
 mod group;
 mod history;
 mod many;
 mod node;
 mod one;
+mod pairs;
 mod scenario;
 mod shape;
 mod sharers;
+mod storage;
 mod transactions;
 mod voters;
 
@@ -56,6 +60,8 @@ enum Command {
         /// What the brokers say goes to standard error.
         #[arg(long)]
         log: bool,
+        #[command(flatten)]
+        switches: features::Switches,
     },
     /// The lives of many seeds.
     Many(many::Many),
@@ -63,7 +69,7 @@ enum Command {
 
 fn main() -> ExitCode {
     match Arguments::parse().command {
-        Command::One { seed, flaw, log } => one::run(seed, flaw, log),
+        Command::One { seed, flaw, log, switches } => one::run(seed, flaw, log, switches),
         Command::Many(many) => many.run(),
     }
 }

@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum as _};
 
 use crate::Flaw;
-
-/// Failed seeds after which no more are tried.
-const FAILURES_MAX: usize = 10;
+use crate::features::Switches;
+use crate::pairs::Pairs;
 
 /// Which seeds, and for how long.
 #[derive(Debug, Args)]
@@ -28,6 +27,12 @@ pub(crate) struct Many {
     /// Go on after these seconds until the seeds have reached all of this.
     #[arg(long, value_delimiter = ',', requires = "seconds")]
     until: Vec<String>,
+    /// Fail unless every pair of features has occurred in one run, and go on after `--seconds` until it has.
+    #[arg(long)]
+    all_pairs: bool,
+    /// Begin no further seed after this many have failed.
+    #[arg(long, default_value_t = 10)]
+    failures: usize,
     /// Processes at a time.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -36,6 +41,8 @@ pub(crate) struct Many {
     /// End with success at the first seed that fails, and without one otherwise.
     #[arg(long)]
     find: bool,
+    #[command(flatten)]
+    switches: Switches,
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +54,7 @@ struct Sum {
     deliveries: u64,
     virtual_ms: u64,
     counts: BTreeMap<String, u64>,
+    pairs: Pairs,
     failed: Vec<(u64, String)>,
 }
 
@@ -61,7 +69,15 @@ impl Many {
         });
         let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.report(&sum, began.elapsed());
-        if sum.failed.is_empty() == self.find { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        if sum.failed.is_empty() == self.find || !self.has_pairs(&sum) {
+            ExitCode::FAILURE
+        } else {
+            ExitCode::SUCCESS
+        }
+    }
+
+    fn has_pairs(&self, sum: &Sum) -> bool {
+        !self.all_pairs || sum.pairs.is_complete()
     }
 
     /// Whether there may be another.
@@ -69,8 +85,9 @@ impl Many {
         let seed = {
             let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
             let is_late = self.seconds.is_some_and(|limit| began.elapsed() > Duration::from_secs(limit))
-                && self.until.iter().all(|name| sum.counts.contains_key(name));
-            let failures_max = if self.find { 1 } else { FAILURES_MAX };
+                && self.until.iter().all(|name| sum.counts.contains_key(name))
+                && self.has_pairs(&sum);
+            let failures_max = if self.find { 1 } else { self.failures };
             if is_late || sum.next >= self.from + self.seeds || sum.failed.len() >= failures_max {
                 return false;
             }
@@ -88,6 +105,7 @@ impl Many {
         if let Some(value) = self.flaw.and_then(|flaw| flaw.to_possible_value()) {
             command.args(["--flaw", value.get_name()]);
         }
+        command.args(self.switches.arguments());
         match command.output() {
             Ok(output) => {
                 let mut told = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -109,8 +127,15 @@ impl Many {
             virtual_ms / 1000
         );
         sum.counts.iter().for_each(|(name, times)| println!("{times:>12}  {name}"));
+        sum.pairs.report();
+        let switches = self.switches.arguments().join(" ");
         for (seed, what) in &sum.failed {
-            println!("seed {seed} failed: {what}\n    again: make sim SEED={seed}");
+            println!("seed {seed} failed: {what}");
+            if switches.is_empty() {
+                println!("    again: make sim SEED={seed}");
+            } else {
+                println!("    again: milena-sim one --seed {seed} --log {switches}");
+            }
         }
     }
 }
@@ -128,6 +153,7 @@ impl Sum {
                     self.deliveries += number(deliveries);
                     self.virtual_ms += number(ms);
                 }
+                ["occurred", names] => self.pairs.add(names),
                 ["count", name, times] => {
                     *self.counts.entry(name.to_owned()).or_default() += times.parse::<u64>().unwrap_or(0);
                 }

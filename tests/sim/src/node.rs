@@ -1,5 +1,6 @@
 //! One node: a host, its disk, and the broker process on it.
 
+use std::cell::RefCell;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -7,15 +8,27 @@ use std::time::Duration;
 
 use milena_broker::{Config, inspect};
 use milena_storage::disk::Volume;
-use milena_storage::{Disk, MemDisk, Survival};
-use milena_world::{HostId, State, task};
+use milena_storage::{MemDisk, Survival};
+use milena_world::{HostId, Random, State, task};
 use tokio_util::sync::CancellationToken;
 
-use crate::disk::{DATA, Forgetful};
+use crate::blocking;
+use crate::disk::{DATA, Damage, FaultyDisk, Injector};
 use crate::shape::{Shape, name};
 
 /// How a process came to its end by itself.
 type Ended = Arc<Mutex<Option<Result<(), String>>>>;
+
+/// The progress of damage to one of a node's logs.
+#[derive(Debug, Default)]
+pub(crate) enum LogDamage {
+    #[default]
+    None,
+    /// The log of this topic is damaged before the next start.
+    Planned { topic: String, seed: u64 },
+    /// No process has recovered its logs since.
+    Inflicted(Damage),
+}
 
 /// One node of the cluster.
 #[derive(Debug)]
@@ -23,6 +36,8 @@ pub(crate) struct Node {
     pub(crate) id: usize,
     pub(crate) host: HostId,
     pub(crate) disk: MemDisk,
+    pub(crate) injector: Injector,
+    pub(crate) damage: RefCell<LogDamage>,
     pub(crate) shape: Shape,
     /// What a disk held that is not mounted, or that comes back as it was then.
     pub(crate) kept: Option<(&'static str, Volume)>,
@@ -32,25 +47,24 @@ pub(crate) struct Node {
     pub(crate) is_up: bool,
     /// It was told to stop.
     pub(crate) is_leaving: bool,
-    /// Its disk has refused something since its process began.
-    pub(crate) had_errors: bool,
     /// Counts its processes.
     pub(crate) process: u64,
 }
 
 impl Node {
-    pub(crate) fn new(id: usize, shape: Shape) -> Self {
+    pub(crate) fn new(id: usize, shape: Shape, injector: Injector) -> Self {
         Self {
             id,
             host: milena_world::add_host(&name(id)),
             disk: MemDisk::new(),
+            injector,
+            damage: RefCell::default(),
             shape,
             kept: None,
             stop: CancellationToken::new(),
             ended: Ended::default(),
             is_up: false,
             is_leaving: false,
-            had_errors: false,
             process: 0,
         }
     }
@@ -62,11 +76,15 @@ impl Node {
         let config = Config::load(None, &keys, std::iter::empty()).expect("the configuration is valid");
         let (stop, ended) = (CancellationToken::new(), Ended::default());
         (self.stop, self.ended) = (stop.clone(), ended.clone());
-        (self.is_up, self.is_leaving, self.had_errors) = (true, false, false);
-        let disk: Arc<dyn Disk> = match self.shape.forgets_votes {
-            true => Arc::new(Forgetful(self.disk.clone())),
-            false => Arc::new(self.disk.clone()),
-        };
+        (self.is_up, self.is_leaving) = (true, false);
+        let damage = self.damage.get_mut();
+        if let LogDamage::Planned { topic, seed } = damage {
+            let inflicted = Damage::inflict(&self.disk, topic, &mut Random::new(*seed));
+            *damage = inflicted.map_or(LogDamage::None, LogDamage::Inflicted);
+        }
+        self.injector.process_started();
+        let (injector, forgets_votes) = (self.injector.clone(), self.shape.forgets_votes);
+        let disk = Arc::new(FaultyDisk { disk: self.disk.clone(), injector, forgets_votes });
         let run = async move {
             let end =
                 milena_broker::run(config, disk, None, Duration::ZERO, async || stop.cancelled().await).await;
@@ -74,6 +92,20 @@ impl Node {
             *ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(end);
         };
         task::spawn_on(self.host, OneThread(Box::pin(run)));
+    }
+
+    /// Called when the process has recovered its logs.
+    pub(crate) fn end_damage(&self) {
+        let mut state = self.damage.borrow_mut();
+        if let LogDamage::Inflicted(damage) = &*state {
+            damage.undo(&self.disk);
+            *state = LogDamage::None;
+        }
+    }
+
+    /// Whether the node may lack records although the metadata lists its replicas as in sync.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.injector.is_in_doubt() || !matches!(*self.damage.borrow(), LogDamage::None)
     }
 
     /// Asks the process to end in order.
@@ -94,18 +126,22 @@ impl Node {
 
     /// Ends the process; the machine stays, with all that was written.
     pub(crate) async fn kill(&mut self) {
+        self.detach_disk(Survival::All);
         milena_world::kill(self.host).await;
+    }
+
+    /// Replaces the disk with a copy, so that no later call of the ending process reaches it.
+    fn detach_disk(&mut self, survival: Survival) {
+        self.disk = self.disk.crash(survival);
         self.is_up = false;
-        // What tasks of the former process still hold is not this disk.
-        self.disk = self.disk.crash(Survival::All);
+        self.injector.process_ended();
+        blocking::finish(self.host);
     }
 
     /// Takes the power; of what was not synced, `survival` is left.
     pub(crate) async fn power_off(&mut self, survival: Survival) {
-        let disk = self.disk.crash(survival);
+        self.detach_disk(survival);
         milena_world::power_off(self.host).await;
-        self.is_up = false;
-        self.disk = disk;
         // A voter cannot tell a snapshot of an earlier boot from a loss of power: docs/identity.md.
         self.kept = self.kept.take().map(|(at, kept)| (at, if at == DATA { kept.copied() } else { kept }));
     }

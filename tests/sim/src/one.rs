@@ -8,7 +8,8 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::{Flaw, clock, counters, scenario};
+use crate::features::{self, Switches};
+use crate::{Flaw, blocking, clock, counters, scenario};
 
 /// Stack of the thread, in bytes: everything is polled in it.
 const STACK_BYTES: usize = 64 << 20;
@@ -19,15 +20,16 @@ const WORK_SECONDS_MAX: u32 = 60;
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Lives the life of `seed` and prints it. The exit code says whether all was well.
-pub(crate) fn run(seed: u64, flaw: Option<Flaw>, log: bool) -> ExitCode {
-    let life = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || live(seed, flaw, log));
+pub(crate) fn run(seed: u64, flaw: Option<Flaw>, log: bool, switches: Switches) -> ExitCode {
+    let life =
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || live(seed, flaw, log, &switches));
     match life.map(std::thread::JoinHandle::join) {
         Ok(Ok(true)) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
 }
 
-fn live(seed: u64, flaw: Option<Flaw>, log: bool) -> bool {
+fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
     clock::limit(WORK_SECONDS_MAX);
     clock::simulate(seed);
     listen(log);
@@ -39,7 +41,8 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool) -> bool {
     let history = runtime.block_on(async {
         clock::begin();
         milena_world::begin(seed);
-        scenario::live(seed, flaw).await
+        milena_world::task::set_blocking_runner(blocking::run);
+        scenario::live(seed, flaw, switches).await
     });
     let mut violations = history.violations();
     violations.extend(PANICS.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
@@ -49,6 +52,7 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool) -> bool {
     println!(
         "seed\t{seed}\tevents\t{events}\tdeliveries\t{deliveries}\tms\t{virtual_ms}\ttrace\t{trace:016x}"
     );
+    println!("occurred\t{}", features::occurred().names());
     for (name, times) in counters::counts() {
         println!("count\t{name}\t{times}");
     }

@@ -21,11 +21,14 @@ use tokio_util::sync::CancellationToken;
 use crate::checks::{self, Checks};
 use crate::clients::{self, Client, Lane};
 use crate::counters::count;
+use crate::disk::{Full, Injector};
 use crate::faults::Faults;
+use crate::features::{Feature, Switches, occur};
 use crate::group::{self, Member};
 use crate::history::{History, Place};
 use crate::node::{Node, OneThread};
 use crate::shape::Shape;
+use crate::storage::{self, Model, Recoveries, Topic, Workload};
 use crate::transactions::{self, Ledger, Writer};
 use crate::voters::Registrar;
 use crate::{Flaw, consumers, sharers};
@@ -34,7 +37,6 @@ const TOPIC: &str = "kept";
 /// For transactions.
 const LEDGER: &str = "ledger";
 const PARTITIONS: i32 = 3;
-const LANES_PER_PARTITION: u32 = 2;
 /// How long a cluster may take to form, to be whole again once everything is healed, and to take in what clients still
 /// hold.
 const FORMING_MAX: Duration = Duration::from_secs(60);
@@ -42,13 +44,16 @@ const HEALING_MAX: Duration = Duration::from_secs(180);
 const ENDING_MAX: Duration = Duration::from_secs(90);
 /// What the shapes of clusters are drawn from, apart from all else that their seeds decide.
 const SHAPES: u64 = 0x5a9e;
+/// The same for the features, and for the disk faults of each node.
+const FEATURES: u64 = 0xfea7;
+const DISKS: u64 = 0xd15c;
 /// How long faults begin.
-const FAULTS_MS: (u64, u64) = (12_000, 25_000);
+const FAULTS_MS: (u64, u64) = (10_000, 22_000);
 
 pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 
 /// Runs the life that `seed` describes and yields what it told.
-pub(crate) async fn live(seed: u64, flaw: Option<Flaw>) -> History {
+pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
     let mut random = Random::new(seed);
     let history = History::default();
     let nodes = match random.below(10) {
@@ -58,14 +63,22 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>) -> History {
         _ => 7,
     };
     let voters = if nodes >= 5 && random.one_in(2) { 5 } else { 3 };
-    let shape = Shape::new(nodes, voters, flaw, &mut Random::new(seed ^ SHAPES));
-    let nodes: Vec<Node> = (1..=nodes).map(|id| Node::new(id, shape.clone())).collect();
+    let workload = plan_workload(seed, flaw, switches, &history);
+    let shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
+    let injector = |id: usize| {
+        Injector::new(
+            Random::new(seed ^ DISKS ^ (id as u64) << 40),
+            workload.features,
+            workload.recoveries.clone(),
+        )
+    };
+    let nodes: Vec<Node> = (1..=nodes).map(|id| Node::new(id, shape.clone(), injector(id))).collect();
     let places_of =
         |topic: &str| (0..PARTITIONS).map(|index| (topic.to_owned(), index)).collect::<Vec<Place>>();
     let places = places_of(TOPIC);
     let written = if shape.has_transactions { places_of(LEDGER) } else { Vec::new() };
     let nodes: Nodes = Rc::new(RefCell::new(nodes));
-    let mut checks = Checks::default();
+    let mut checks = Checks::new(workload.model.clone());
     let (seen, told, where_to) = (nodes.clone(), history.clone(), (places.clone(), written.clone()));
     milena_world::on_step(move || {
         if let Ok(nodes) = seen.try_borrow() {
@@ -85,21 +98,63 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>) -> History {
         return history;
     }
     let administrator = Client { stop: CancellationToken::new(), ..client.clone() };
-    let mut running = begin_clients(&client, &administrator, &places, &shape);
+    // The storage workload takes the place of the second producer of each partition.
+    let lanes = if workload.topics.is_empty() { 2 } else { 1 };
+    let mut running = begin_clients(&client, &administrator, &places, &shape, lanes);
     let ledger = Ledger::default();
     running.extend(begin_writers(&client, &ledger, &written));
+    running.extend(workload.start(&client, &administrator, shape.nodes));
     let length = random.between(FAULTS_MS.0, FAULTS_MS.1);
-    let mut faults = Faults::new(random, nodes.clone(), history.clone(), shape.forgets_votes);
+    let mut faults =
+        Faults::new(random, nodes.clone(), history.clone(), workload.clone(), shape.forgets_votes);
     faults.run(Duration::from_millis(length)).await;
     administrator.stop.cancel();
     faults.heal().await;
     if end(&nodes, &client, running, &mut faults).await {
         checks::at_end(&nodes.borrow(), &history, &places);
         transactions::at_end(&nodes.borrow(), &history, &written, &ledger);
+        verify_storage(&nodes, &client, workload, &mut faults).await;
     }
     count("records acknowledged", history.acknowledgements());
     count("records read", history.reads());
     history
+}
+
+/// Selects the features and the storage topics. The search for a built-in mistake is faster without those topics.
+fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &History) -> Workload {
+    let mut random = Random::new(seed ^ FEATURES);
+    let (features, topics) = if flaw.is_some() {
+        let faults = [Feature::FullDisk, Feature::CleanStops, Feature::Kills, Feature::PowerLosses];
+        (faults.into_iter().collect(), Vec::new())
+    } else {
+        let features = switches.select(&mut random);
+        (features, Topic::all(features, &mut random))
+    };
+    tracing::info!(features = features.names(), ?topics, "simulation: storage workload");
+    Workload { features, topics, model: Model::new(history.clone()), recoveries: Recoveries::default() }
+}
+
+async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faults: &mut Faults) {
+    storage::check_hosted(&nodes.borrow(), &client.history);
+    let host = milena_world::add_host("verifier");
+    let mut run = async |check| {
+        let verifier = task::spawn_on(host, OneThread(check));
+        if !eventually(ENDING_MAX, faults, || verifier.is_finished()).await {
+            client.history.violated("the verification of the storage topics does not end".to_owned());
+        }
+    };
+    run(Box::pin(storage::verify(client.clone(), workload.clone()))).await;
+    if workload.features.has(Feature::FullLeader)
+        && let Some(topic) = workload.topics.first()
+        && let Some(injector) =
+            { storage::leader_of(&nodes.borrow(), topic).map(|leader| leader.injector.clone()) }
+    {
+        injector.fill(Full::Partitions);
+        run(Box::pin(storage::write_after_failover(client.clone(), workload.model, topic.clone()))).await;
+        if injector.had_errors() {
+            occur(Feature::FullLeader, "leaders with a full disk");
+        }
+    }
 }
 
 /// Has the topics created that everything is about.
@@ -140,9 +195,10 @@ fn begin_clients(
     administrator: &Client,
     places: &[Place],
     shape: &Shape,
+    lanes_per_partition: u32,
 ) -> Vec<JoinHandle<()>> {
     let mut running = Vec::new();
-    for producer in 0..LANES_PER_PARTITION {
+    for producer in 0..lanes_per_partition {
         let host = milena_world::add_host(&format!("producer-{producer}"));
         for (place, at) in places.iter().zip(0..) {
             let lane = Lane::new(client.clone(), producer * 100 + at, place.clone());

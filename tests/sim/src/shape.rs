@@ -11,6 +11,7 @@ use milena_world::Random;
 
 use crate::Flaw;
 use crate::disk::{self, DATA};
+use crate::features::{Feature, Features};
 
 /// The id of every cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
@@ -63,6 +64,8 @@ pub(crate) struct Shape {
     pub(crate) forgets_votes: bool,
     /// Every node has a second disk, for partitions alone.
     pub(crate) has_second_disk: bool,
+    /// Intervals of background work on logs, as configuration keys with milliseconds.
+    intervals: [(&'static str, u64); 4],
 }
 
 pub(crate) fn name(id: usize) -> String {
@@ -76,7 +79,13 @@ pub(crate) fn controller(id: NodeId) -> String {
 
 impl Shape {
     /// A cluster of `nodes`; the rest by `random`.
-    pub(crate) fn new(nodes: usize, voters: usize, flaw: Option<Flaw>, random: &mut Random) -> Self {
+    pub(crate) fn new(
+        nodes: usize,
+        voters: usize,
+        flaw: Option<Flaw>,
+        features: Features,
+        random: &mut Random,
+    ) -> Self {
         let forgets_votes = flaw == Some(Flaw::Vote);
         let fixed = Self {
             nodes,
@@ -89,9 +98,10 @@ impl Shape {
             is_forgetful: random.one_in(2),
             has_group: random.one_in(2),
             forgets_votes,
-            has_second_disk: random.one_in(2),
+            has_second_disk: random.one_in(2) || features.has(Feature::Moves),
             has_transactions: random.one_in(2),
             has_modern_groups: false,
+            intervals: intervals(&mut random.clone()),
         };
         // A vote that is forgotten shows soonest where the voters stay who they are, and lives are short.
         if forgets_votes {
@@ -128,7 +138,7 @@ impl Shape {
                 "log.dirs",
                 if self.has_second_disk { format!("{DATA},{}", disk::SECOND) } else { DATA.to_owned() },
             ),
-            ("log.cleaner.enable", "false".to_owned()),
+            ("log.retention.ms", "-1".to_owned()),
             ("default.replication.factor", replicas.clone()),
             ("offsets.topic.replication.factor", replicas.clone()),
             ("share.coordinator.state.topic.replication.factor", replicas.clone()),
@@ -153,6 +163,7 @@ impl Shape {
             ("replica.high.watermark.checkpoint.interval.ms", "1000".to_owned()),
         ];
         keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
+        keys.extend(self.intervals.map(|(key, ms)| (key, ms.to_string())));
         if self.is_restless || self.is_static {
             // Voters tell where they are after three of these.
             keys.push(("controller.quorum.fetch.timeout.ms", "500".to_owned()));
@@ -203,6 +214,16 @@ impl Shape {
             ("listener.security.protocol.map", protocols.to_owned()),
         ]
     }
+}
+
+/// A checkpoint is written either often or, as by default, less than once in a run.
+fn intervals(random: &mut Random) -> [(&'static str, u64); 4] {
+    [
+        ("log.retention.check.interval.ms", random.between(300, 2_500)),
+        ("log.cleaner.backoff.ms", random.between(200, 2_000)),
+        ("log.flush.offset.checkpoint.interval.ms", if random.one_in(2) { 2_000 } else { 60_000 }),
+        ("log.flush.start.offset.checkpoint.interval.ms", if random.one_in(3) { 2_000 } else { 60_000 }),
+    ]
 }
 
 fn at(id: usize, port: u16) -> String {

@@ -1,5 +1,5 @@
 //! CI's share of the simulation: a seed is one life, a number of seeds for a bounded time without a violation, every kind of
-//! fault and transition reached, and each mistake that can be built in found.
+//! fault and transition reached, every pair of features in one run, and each mistake that can be built in found.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ const SEARCH: &str = "400";
 /// Events that every seed has at least.
 const EVENTS_MIN: u64 = 5_000;
 /// What the share must have reached.
-const REACHED: [&str; 41] = [
+const REACHED: [&str; 48] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -54,6 +54,13 @@ const REACHED: [&str; 41] = [
     "wrong clocks",
     "reassignments",
     "records acknowledged",
+    "single calls failed with ENOSPC",
+    "single calls failed with EMFILE",
+    "single calls failed with EIO",
+    "damaged batches removed by recovery",
+    "committed records delivered",
+    "aborted records hidden",
+    "replicas read in full",
 ];
 
 fn sim(arguments: &[&str]) -> (bool, String) {
@@ -73,8 +80,10 @@ fn one_seed_is_one_life() {
 #[test]
 fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
     let wanted = REACHED.join(",");
-    let (is_well, told) = sim(&["many", "--seeds", SHARE, "--seconds", SHARE_SECONDS, "--until", &wanted]);
+    let (is_well, told) =
+        sim(&["many", "--seeds", SHARE, "--seconds", SHARE_SECONDS, "--until", &wanted, "--all-pairs"]);
     assert!(is_well, "{told}");
+    assert!(told.contains(" pairs of features, 0 missing"), "{told}");
     for name in REACHED {
         assert!(told.contains(&format!("  {name}\n")), "{name} was not reached:\n{told}");
     }

@@ -1,0 +1,152 @@
+//! The disk that a broker sees: a [`MemDisk`] that asks the node's [`Injector`] before each call.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use milena_protocol::{Records, Timestamp};
+use milena_storage::disk::DirEntry;
+use milena_storage::{Disk, DiskFile, MemDisk, Open};
+
+use super::injector::{Call, Injector, Target};
+use crate::features::{Feature, occur};
+
+#[derive(Debug)]
+pub(crate) struct FaultyDisk {
+    pub(crate) disk: MemDisk,
+    pub(crate) injector: Injector,
+    /// A built-in mistake: the file that holds the vote is never replaced.
+    pub(crate) forgets_votes: bool,
+}
+
+impl FaultyDisk {
+    fn before(&self, call: Call, path: &Path) -> io::Result<()> {
+        self.injector.before(call, Target::of(path), path)
+    }
+}
+
+impl Disk for FaultyDisk {
+    fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
+        let is_new = open == Open::Create && self.disk.file_id(path).is_none();
+        let target = Target::of(path);
+        self.injector.before(if is_new { Call::Create } else { Call::Open }, target, path)?;
+        let file = self.disk.open(path, open)?;
+        if is_new && target.is_storage_topic && path.extension().is_some_and(|extension| extension == "log") {
+            self.injector.segment_created(path);
+        }
+        Ok(Arc::new(FaultyFile { file, injector: self.injector.clone(), target, path: path.to_owned() }))
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        self.disk.boot_id()
+    }
+
+    fn file_id(&self, path: &Path) -> Option<String> {
+        self.disk.file_id(path)
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        self.disk.mount_id(path)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.before(Call::CreateDir, path)?;
+        self.disk.create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.before(Call::List, path)?;
+        self.disk.list(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.before(Call::Rename, from)?;
+        if self.forgets_votes && to.ends_with("quorum-state") {
+            return self.disk.remove_file(from);
+        }
+        self.disk.rename(from, to)?;
+        if from.to_string_lossy().ends_with("-future") && to.extension().is_none() {
+            occur(Feature::Moves, "replicas moved to another log directory");
+        }
+        Ok(())
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.before(Call::Remove, path)?;
+        self.disk.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.before(Call::Remove, path)?;
+        self.disk.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.before(Call::Sync, path)?;
+        self.disk.sync_dir(path)
+    }
+
+    fn sync_all(&self, path: &Path) -> io::Result<()> {
+        self.before(Call::Sync, path)?;
+        self.disk.sync_all(path)
+    }
+}
+
+#[derive(Debug)]
+struct FaultyFile {
+    file: Arc<dyn DiskFile>,
+    injector: Injector,
+    target: Target,
+    /// The name under which the file was opened.
+    path: PathBuf,
+}
+
+impl FaultyFile {
+    fn before(&self, call: Call) -> io::Result<()> {
+        self.injector.before(call, self.target, &self.path)
+    }
+}
+
+impl DiskFile for FaultyFile {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.before(Call::Read)?;
+        self.file.read_at(buffer, position)
+    }
+
+    /// A write that fails leaves its first half in the file.
+    fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        if let Err(error) = self.before(Call::Write) {
+            let bytes = parts.concat();
+            self.file.write_all_at(&[&bytes[..bytes.len() / 2]], position)?;
+            return Err(error);
+        }
+        self.file.write_all_at(parts, position)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.before(if length > self.file.len()? { Call::Write } else { Call::Truncate })?;
+        self.file.set_len(length)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.before(Call::Sync)?;
+        self.file.sync()
+    }
+
+    fn modified(&self) -> io::Result<Option<Timestamp>> {
+        self.file.modified()
+    }
+
+    fn set_modified(&self, at: Timestamp) -> io::Result<()> {
+        self.file.set_modified(at)
+    }
+
+    fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
+        self.before(Call::Read)?;
+        self.file.slice(position, length)
+    }
+}

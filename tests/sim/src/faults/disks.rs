@@ -1,0 +1,95 @@
+//! Faults of disks that stay in their nodes.
+//!
+//! | fault | allowed | ends |
+//! |---|---|---|
+//! | one call fails with ENOSPC or EMFILE | at any time | at once; the broker must recover without a restart |
+//! | the disk is full | at any time | after a while; the broker must recover without a restart |
+//! | one call, or every call of one kind, fails with EIO | while all replicas are in sync | with a restart |
+//! | a byte of a log changes while its broker is down | while all replicas are in sync | with log recovery |
+
+use libc::{EIO, EMFILE, ENOSPC};
+
+use super::{Faults, Undo};
+use crate::checks;
+use crate::counters::count;
+use crate::disk::{Call, Full};
+use crate::features::Feature;
+use crate::node::LogDamage;
+
+impl Faults {
+    /// Starts one of the faults that the storage workload adds to the others.
+    pub(super) async fn begin_storage_fault(&mut self) {
+        let at = self.random.below(self.count() as u64) as usize;
+        match self.random.below(17) {
+            0..=7 if self.features.has(Feature::FailedCalls) => self.fail_one_call(at),
+            8 | 9 => self.fill(at),
+            10..=13 if self.features.has(Feature::Damage) => self.damage(at).await,
+            14 if self.random.one_in(2) => self.leave(at),
+            15 | 16 => self.lose_power(at).await,
+            _ => {}
+        }
+    }
+
+    fn fail_one_call(&mut self, at: usize) {
+        let errno = match self.random.below(7) {
+            0 if checks::is_whole(&self.nodes.borrow()) => EIO,
+            0..=3 => EMFILE,
+            _ => ENOSPC,
+        };
+        self.node(at, |node| node.injector.fail_once(errno));
+        if errno == EIO {
+            self.later(1_000, 2_000, Undo::RestartAfterEio(at));
+        }
+    }
+
+    pub(super) fn fill(&mut self, at: usize) {
+        if !self.features.has(Feature::FullDisk) {
+            return;
+        }
+        count("full disks", 1);
+        let parts = [Full::Everything, Full::Partitions, Full::FirstDisk, Full::SecondDisk];
+        let choices = if self.node(at, |node| node.shape.has_second_disk) { 4 } else { 3 };
+        let full = parts[self.random.below(choices) as usize];
+        self.node(at, |node| node.injector.fill(full));
+        self.later(50, 4_000, Undo::Mend(at));
+    }
+
+    /// The contents of a failed disk are in doubt, as after a power loss. Its directory is offline until the next start.
+    pub(super) fn fail_disk(&mut self, at: usize) {
+        if !checks::is_whole(&self.nodes.borrow()) {
+            return;
+        }
+        count("failing disks", 1);
+        let call =
+            *self.random.pick(&[Call::Write, Call::Sync, Call::Rename, Call::Open]).unwrap_or(&Call::Write);
+        self.node(at, |node| node.injector.break_calls(call));
+        self.later(50, 3_000, Undo::Mend(at));
+        self.later(3_000, 6_000, Undo::RestartAfterEio(at));
+    }
+
+    pub(super) async fn restart_after_eio(&mut self, at: usize) {
+        self.node(at, |node| node.injector.mend());
+        if self.node(at, |node| node.injector.had_eio()) {
+            self.bounce(at).await;
+        }
+    }
+
+    /// Stops or kills a broker and damages one of its logs before it starts again. Often the other brokers go down too, so
+    /// that the damaged replica can be the first one to return.
+    async fn damage(&mut self, at: usize) {
+        let Some(topic) = self.random.pick(&self.workload.topics).map(|topic| topic.name.clone()) else {
+            return;
+        };
+        if !checks::is_whole(&self.nodes.borrow()) {
+            return;
+        }
+        let seed = self.random.draw();
+        self.node(at, |node| *node.damage.get_mut() = LogDamage::Planned { topic, seed });
+        let stops_all = self.random.one_in(2);
+        for node in (0..self.count()).filter(|node| stops_all || *node == at) {
+            let is_clean = self.features.has(Feature::CleanStops)
+                && (self.random.one_in(3) || !self.features.has(Feature::Kills));
+            if is_clean { self.leave(node) } else { self.crash_briefly(node).await }
+        }
+    }
+}

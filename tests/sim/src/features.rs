@@ -1,0 +1,146 @@
+//! The features that a seed enables, and the record of those that really occurred in its run.
+//!
+//! `one` prints the features that occurred. `many` counts, for each pair of them, the runs in which both occurred.
+
+use std::cell::Cell;
+
+use clap::{Args, ValueEnum};
+use milena_world::Random;
+
+use crate::counters::count;
+
+/// A behaviour of logs, clients or machines. Each variant says when it counts as occurred.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Feature {
+    /// One replica rolled several segments of less than a second each.
+    SmallSegments,
+    /// A record was deleted that only `retention.ms` allowed to delete.
+    TimeRetention,
+    /// A record was deleted that only `retention.bytes` allowed to delete.
+    SizeRetention,
+    /// A record was deleted that only a DeleteRecords request allowed to delete.
+    DeleteRecords,
+    /// A fetch skipped a record that the cleaner had removed.
+    Compaction,
+    /// The copy of a log in another log directory replaced the log.
+    Moves,
+    /// A topic that was deleted and created again acknowledged a record.
+    Recreation,
+    /// The controller confirmed a change of a topic while a broker was recovering its logs.
+    RecoveryChanges,
+    /// A single disk call failed with ENOSPC, EMFILE or EIO.
+    FailedCalls,
+    /// A disk that was full for a while rejected a write.
+    FullDisk,
+    /// After the other faults, the disk of a leader was full until another replica took over.
+    FullLeader,
+    /// A byte was changed in the log of a stopped or killed broker.
+    Damage,
+    /// Background work was suspended between two disk calls, so that requests ran meanwhile.
+    Interleaving,
+    /// A transaction with records in a storage topic was committed or aborted.
+    Transactions,
+    /// A storage topic acknowledged a batch of an idempotent producer.
+    Idempotence,
+    /// A broker completed a controlled shutdown.
+    CleanStops,
+    /// A broker process was killed.
+    Kills,
+    /// A node lost power.
+    PowerLosses,
+}
+
+impl Feature {
+    /// The name on the command line and in reports.
+    pub(crate) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    fn bit(self) -> u32 {
+        1 << self as u32
+    }
+
+    /// In how many of four seeds the feature is enabled. Features that often fail to occur get more seeds.
+    fn seeds_of_four(self) -> u64 {
+        match self {
+            Self::CleanStops | Self::Kills | Self::PowerLosses => 4,
+            Self::SmallSegments | Self::Transactions | Self::Damage => 3,
+            Self::FullLeader => 1,
+            _ => 2,
+        }
+    }
+}
+
+/// A set of features.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Features(u32);
+
+impl Features {
+    pub(crate) fn has(self, feature: Feature) -> bool {
+        self.0 & feature.bit() != 0
+    }
+
+    /// The names, separated by commas.
+    pub(crate) fn names(self) -> String {
+        let members = Feature::value_variants().iter().filter(|feature| self.has(**feature));
+        members.map(|feature| feature.name()).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl FromIterator<Feature> for Features {
+    fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Self {
+        Self(features.into_iter().fold(0, |bits, feature| bits | feature.bit()))
+    }
+}
+
+/// Overrides of the features that a seed selects.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct Switches {
+    /// Enable these features in every seed.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    with: Vec<Feature>,
+    /// Disable these features in every seed.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    without: Vec<Feature>,
+    /// Enable these features and no others.
+    #[arg(long, value_enum, value_delimiter = ',', conflicts_with_all = ["with", "without"])]
+    only: Vec<Feature>,
+}
+
+impl Switches {
+    /// The features of a run. A switch does not change the choice of the other features.
+    pub(crate) fn select(&self, random: &mut Random) -> Features {
+        if !self.only.is_empty() {
+            return self.only.iter().copied().collect();
+        }
+        let is_enabled = |feature: &Feature| {
+            let is_drawn = random.below(4) < feature.seeds_of_four();
+            (is_drawn || self.with.contains(feature)) && !self.without.contains(feature)
+        };
+        Feature::value_variants().iter().copied().filter(is_enabled).collect()
+    }
+
+    /// The same switches as command-line arguments.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let lists = [("with", &self.with), ("without", &self.without), ("only", &self.only)];
+        let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        given
+            .map(|(name, list)| format!("--{name}={}", list.iter().copied().collect::<Features>().names()))
+            .collect()
+    }
+}
+
+thread_local! {
+    static OCCURRED: Cell<Features> = const { Cell::new(Features(0)) };
+}
+
+/// Records that `feature` occurred, and increments the counter `name`.
+pub(crate) fn occur(feature: Feature, name: &'static str) {
+    OCCURRED.set(Features(OCCURRED.get().0 | feature.bit()));
+    count(name, 1);
+}
+
+/// The features that occurred so far.
+pub(crate) fn occurred() -> Features {
+    OCCURRED.get()
+}

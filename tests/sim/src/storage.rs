@@ -1,0 +1,95 @@
+//! The storage workload: topics whose logs are rolled, expired, truncated at the start, compacted, moved and deleted.
+//!
+//! Each *storage topic* has one partition with three replicas. Producers write to it, a reader fetches from any replica at both
+//! isolation levels, and an administrator changes it. All of them use only the wire protocol and report to the [`Model`], which
+//! knows which records may be missing. After the faults, [`verify`] reads every replica in full.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use milena_world::{Random, task};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use crate::clients::Client;
+use crate::features::{Feature, Features};
+use crate::node::OneThread;
+
+mod administrator;
+mod fetched;
+mod model;
+mod producer;
+mod reader;
+mod removal;
+mod topic;
+mod verify;
+
+use administrator::Administrator;
+pub(crate) use model::Model;
+use producer::{Mode, Producer};
+pub(crate) use topic::{TOPIC_PREFIX, Topic};
+pub(crate) use verify::{check_hosted, leader_of, verify, write_after_failover};
+
+/// The state that the clients of the workload share.
+#[derive(Debug, Clone)]
+pub(crate) struct Workload {
+    pub(crate) features: Features,
+    pub(crate) topics: Vec<Topic>,
+    pub(crate) model: Model,
+    pub(crate) recoveries: Recoveries,
+}
+
+impl Workload {
+    /// Starts the clients. `administrator` stops when the faults end, and `client` when the cluster has healed.
+    pub(crate) fn start(&self, client: &Client, administrator: &Client, nodes: usize) -> Vec<JoinHandle<()>> {
+        if self.topics.is_empty() {
+            return Vec::new();
+        }
+        let host = milena_world::add_host("storage-clients");
+        let spawn = |future| task::spawn_on(host, OneThread(future));
+        let mut seeds = Random::new(client.seed ^ 0x5709);
+        let mut random = || Random::new(seeds.draw());
+        let mut modes =
+            vec![if self.features.has(Feature::Idempotence) { Mode::Idempotent } else { Mode::Plain }];
+        modes.extend(self.features.has(Feature::Transactions).then_some(Mode::Transactional));
+        let mut running = Vec::new();
+        for topic in &self.topics {
+            for mode in &modes {
+                let producer = Producer::new(client, self.model.clone(), topic.clone(), *mode, random());
+                running.push(spawn(Box::pin(producer.run())));
+            }
+            running.push(spawn(Box::pin(reader::run(
+                client.clone(),
+                self.model.clone(),
+                topic.clone(),
+                random(),
+            ))));
+        }
+        let administrator = Administrator::new(administrator, self.clone(), nodes, random());
+        running.push(spawn(Box::pin(administrator.run())));
+        running
+    }
+}
+
+/// Tells the administrator when brokers are in a slow log recovery. Clones share the state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Recoveries(Arc<(AtomicU32, Notify)>);
+
+impl Recoveries {
+    /// Counts a recovery as running until `wait` returns.
+    pub(crate) fn during(&self, wait: impl FnOnce()) {
+        let (running, started) = &*self.0;
+        running.fetch_add(1, Ordering::Relaxed);
+        started.notify_waiters();
+        wait();
+        running.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    fn is_any_running(&self) -> bool {
+        self.0.0.load(Ordering::Relaxed) > 0
+    }
+
+    async fn started(&self) {
+        self.0.1.notified().await;
+    }
+}
