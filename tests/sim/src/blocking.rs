@@ -122,7 +122,6 @@ fn wait_for_lock(word: &AtomicU32, locked: u32) -> bool {
 /// # Safety
 /// The arguments are valid for the system call `number`.
 #[unsafe(no_mangle)]
-#[expect(clippy::too_many_arguments, reason = "a system call has up to six arguments")]
 unsafe extern "C" fn syscall(
     number: c_long,
     a: usize,

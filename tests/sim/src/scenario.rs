@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options};
+use milena_protocol::NodeId;
 use milena_world::{Random, task};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -28,7 +29,7 @@ use crate::group::{self, Member};
 use crate::history::{History, Place};
 use crate::node::{Node, OneThread};
 use crate::shape::Shape;
-use crate::storage::{self, Model, Recoveries, Topic, Workload};
+use crate::storage::{self, BackgroundWork, Model, Topic, Workload};
 use crate::transactions::{self, Ledger, Writer};
 use crate::voters::Registrar;
 use crate::{Flaw, consumers, sharers};
@@ -67,9 +68,10 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     let shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
     let injector = |id: usize| {
         Injector::new(
+            NodeId(id as i32),
             Random::new(seed ^ DISKS ^ (id as u64) << 40),
             workload.features,
-            workload.recoveries.clone(),
+            workload.background.clone(),
         )
     };
     let nodes: Vec<Node> = (1..=nodes).map(|id| Node::new(id, shape.clone(), injector(id))).collect();
@@ -131,7 +133,7 @@ fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &H
         (features, Topic::all(features, &mut random))
     };
     tracing::info!(features = features.names(), ?topics, "simulation: storage workload");
-    Workload { features, topics, model: Model::new(history.clone()), recoveries: Recoveries::default() }
+    Workload { features, topics, model: Model::new(history.clone()), background: BackgroundWork::default() }
 }
 
 async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faults: &mut Faults) {

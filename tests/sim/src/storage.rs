@@ -4,11 +4,7 @@
 //! isolation levels, and an administrator changes it. All of them use only the wire protocol and report to the [`Model`], which
 //! knows which records may be missing. After the faults, [`verify`] reads every replica in full.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use milena_world::{Random, task};
-use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::clients::Client;
@@ -16,6 +12,7 @@ use crate::features::{Feature, Features};
 use crate::node::OneThread;
 
 mod administrator;
+mod background;
 mod fetched;
 mod model;
 mod producer;
@@ -25,6 +22,7 @@ mod topic;
 mod verify;
 
 use administrator::Administrator;
+pub(crate) use background::BackgroundWork;
 pub(crate) use model::Model;
 use producer::{Mode, Producer};
 pub(crate) use topic::{TOPIC_PREFIX, Topic};
@@ -36,7 +34,7 @@ pub(crate) struct Workload {
     pub(crate) features: Features,
     pub(crate) topics: Vec<Topic>,
     pub(crate) model: Model,
-    pub(crate) recoveries: Recoveries,
+    pub(crate) background: BackgroundWork,
 }
 
 impl Workload {
@@ -58,38 +56,10 @@ impl Workload {
                 let producer = Producer::new(client, self.model.clone(), topic.clone(), *mode, random());
                 running.push(spawn(Box::pin(producer.run())));
             }
-            running.push(spawn(Box::pin(reader::run(
-                client.clone(),
-                self.model.clone(),
-                topic.clone(),
-                random(),
-            ))));
+            running.push(spawn(Box::pin(reader::run(client.clone(), self.clone(), topic.clone(), random()))));
         }
         let administrator = Administrator::new(administrator, self.clone(), nodes, random());
         running.push(spawn(Box::pin(administrator.run())));
         running
-    }
-}
-
-/// Tells the administrator when brokers are in a slow log recovery. Clones share the state.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Recoveries(Arc<(AtomicU32, Notify)>);
-
-impl Recoveries {
-    /// Counts a recovery as running until `wait` returns.
-    pub(crate) fn during(&self, wait: impl FnOnce()) {
-        let (running, started) = &*self.0;
-        running.fetch_add(1, Ordering::Relaxed);
-        started.notify_waiters();
-        wait();
-        running.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    fn is_any_running(&self) -> bool {
-        self.0.0.load(Ordering::Relaxed) > 0
-    }
-
-    async fn started(&self) {
-        self.0.1.notified().await;
     }
 }

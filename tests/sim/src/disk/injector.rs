@@ -13,12 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use libc::{EIO, EMFILE, ENOSPC};
+use milena_protocol::NodeId;
 use milena_world::{Random, task};
 
 use super::SECOND;
 use crate::blocking;
 use crate::features::{Feature, Features, occur};
-use crate::storage::{Recoveries, TOPIC_PREFIX};
+use crate::storage::{BackgroundWork, TOPIC_PREFIX};
 
 /// Segments that one replica must create before small segments count as occurred.
 const SEGMENTS_MIN: u32 = 5;
@@ -103,9 +104,10 @@ pub(crate) struct Injector(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
+    node: NodeId,
     random: Random,
     features: Features,
-    recoveries: Recoveries,
+    background: BackgroundWork,
     /// The error of the single failure that is due.
     single: Option<i32>,
     /// What is full, and whether it has no room for empty files either.
@@ -128,11 +130,12 @@ struct Process {
 }
 
 impl Injector {
-    pub(crate) fn new(random: Random, features: Features, recoveries: Recoveries) -> Self {
+    pub(crate) fn new(node: NodeId, random: Random, features: Features, background: BackgroundWork) -> Self {
         Self(Arc::new(Mutex::new(State {
+            node,
             random,
             features,
-            recoveries,
+            background,
             single: None,
             full: None,
             broken: None,
@@ -226,9 +229,9 @@ impl Injector {
             return;
         }
         let length = Duration::from_millis(state.random.between(RECOVERY_MS.0, RECOVERY_MS.1));
-        let recoveries = state.recoveries.clone();
+        let background = state.background.clone();
         drop(state);
-        recoveries.during(|| blocking::pause(length));
+        background.recovers(|| blocking::pause(length));
     }
 
     /// Sometimes suspends background work, or runs suspended work in the middle of a request.
@@ -241,6 +244,9 @@ impl Injector {
         let (one_in, pause_ms_max) = if changes_names { (3, 30) } else { (8, 10) };
         let is_due = state.random.one_in(if blocking::is_job() { one_in } else { 2 });
         let length = Duration::from_millis(state.random.between(1, pause_ms_max));
+        if is_due && changes_names && blocking::is_job() {
+            state.background.renames(state.node);
+        }
         drop(state);
         if is_due && blocking::is_job() {
             occur(Feature::Interleaving, "pauses between disk calls");

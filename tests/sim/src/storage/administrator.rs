@@ -38,7 +38,8 @@ impl Administrator {
         }
         while !self.client.stop.is_cancelled() {
             let pause = Duration::from_millis(self.random.between(50, 500));
-            let is_recovering = tokio::time::timeout(pause, self.workload.recoveries.started()).await.is_ok();
+            let is_recovering =
+                tokio::time::timeout(pause, self.workload.background.next_recovery()).await.is_ok();
             let Some(topic) = self.random.pick(&self.workload.topics).cloned() else { return };
             match topic.locate(&self.admin).await {
                 Some(location) => drop(self.change(&topic, &location, is_recovering).await),
@@ -81,7 +82,7 @@ impl Administrator {
 
     /// Counts a metadata change that succeeded during a log recovery.
     fn confirmed(&self, is_confirmed: bool) -> Option<()> {
-        if is_confirmed && self.workload.recoveries.is_any_running() {
+        if is_confirmed && self.workload.background.is_recovering() {
             occur(Feature::RecoveryChanges, "metadata changes during log recovery");
         }
         is_confirmed.then_some(())

@@ -1,4 +1,5 @@
-//! Reads a storage topic during the faults: from random replicas, offsets and isolation levels.
+//! Reads a storage topic during the faults: from random replicas, offsets and isolation levels. A replica that is in the middle
+//! of renaming files is read at once.
 
 use std::time::Duration;
 
@@ -7,8 +8,9 @@ use milena_protocol::messages::ListOffsetsRequest;
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::{ErrorCode, NodeId, TopicId};
 use milena_world::Random;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use super::Workload;
 use super::fetched::Fetch;
 use super::model::Model;
 use super::topic::{Location, Topic};
@@ -21,37 +23,43 @@ const DEBUGGING_REPLICA_ID: i32 = -2;
 const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// Reads until the client is told to stop.
-pub(super) async fn run(client: Client, model: Model, topic: Topic, mut random: Random) {
+pub(super) async fn run(client: Client, workload: Workload, topic: Topic, mut random: Random) {
     let admin = client.admin("storage-reader");
     let mut location = None;
     while !client.stop.is_cancelled() {
-        sleep(Duration::from_millis(random.between(10, 150))).await;
+        let pause = Duration::from_millis(random.between(10, 200));
+        let renaming = timeout(pause, workload.background.next_rename()).await.ok();
         if location.is_none() {
             location = topic.locate(&admin).await;
         }
         let Some(known) = &location else { continue };
-        let read = timeout(FETCH_TIMEOUT, read(&admin, &model, &topic, known, &mut random)).await;
+        let Some(fetch) = plan(&workload.model, known, renaming, &mut random) else { continue };
+        let read = timeout(FETCH_TIMEOUT, read(&admin, &workload.model, &topic, fetch)).await;
         if read.ok().flatten().is_none() {
             location = None;
         }
     }
 }
 
-async fn read(admin: &Admin, model: &Model, topic: &Topic, at: &Location, random: &mut Random) -> Option<()> {
+fn plan(model: &Model, at: &Location, renaming: Option<NodeId>, random: &mut Random) -> Option<Fetch> {
     let (start, end) = model.bounds(at.id);
     let offset =
         if random.one_in(3) { start } else { random.between(start as u64, end as u64).cast_signed() };
-    let fetch = Fetch {
+    let renaming = renaming.filter(|node| at.replicas.contains(node));
+    Some(Fetch {
         topic_id: at.id,
-        node: *random.pick(&at.replicas)?,
+        node: renaming.or(random.pick(&at.replicas).copied())?,
         offset,
         is_read_committed: !random.one_in(4),
         bytes_max: random.between(1, 6_000) as i32,
-    };
+    })
+}
+
+async fn read(admin: &Admin, model: &Model, topic: &Topic, fetch: Fetch) -> Option<()> {
     match fetch.send(admin).await {
         Ok(fetched) => model.fetched(topic, &fetched),
         Err(ErrorCode::OffsetOutOfRange) => {
-            log_start(admin, model, topic, at.id, fetch.node).await?;
+            log_start(admin, model, topic, fetch.topic_id, fetch.node).await?;
         }
         Err(_) => return None,
     }
