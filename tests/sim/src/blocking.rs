@@ -11,6 +11,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
@@ -32,7 +33,8 @@ struct Job {
 }
 
 thread_local! {
-    static SUSPENDED: RefCell<BTreeMap<u64, Job>> = const { RefCell::new(BTreeMap::new()) };
+    /// Never dropped: that would unwind the suspended jobs while the process exits.
+    static SUSPENDED: RefCell<ManuallyDrop<BTreeMap<u64, Job>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
     static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     /// Zero on every thread but the simulation's.
     static JOBS_STARTED: Cell<u64> = const { Cell::new(0) };

@@ -65,7 +65,6 @@ impl Feature {
         match self {
             Self::CleanStops | Self::Kills | Self::PowerLosses => 4,
             Self::SmallSegments | Self::Transactions | Self::Damage => 3,
-            Self::FullLeader => 1,
             _ => 2,
         }
     }

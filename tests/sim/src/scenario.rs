@@ -49,7 +49,9 @@ const SHAPES: u64 = 0x5a9e;
 const FEATURES: u64 = 0xfea7;
 const DISKS: u64 = 0xd15c;
 /// How long faults begin.
-const FAULTS_MS: (u64, u64) = (10_000, 22_000);
+const FAULTS_MS: (u64, u64) = (12_000, 25_000);
+/// The same with the storage workload, which costs more per second.
+const STORAGE_FAULTS_MS: (u64, u64) = (6_000, 16_000);
 
 pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 
@@ -106,7 +108,8 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     let ledger = Ledger::default();
     running.extend(begin_writers(&client, &ledger, &written));
     running.extend(workload.start(&client, &administrator, shape.nodes));
-    let length = random.between(FAULTS_MS.0, FAULTS_MS.1);
+    let (shortest, longest) = if workload.topics.is_empty() { FAULTS_MS } else { STORAGE_FAULTS_MS };
+    let length = random.between(shortest, longest);
     let mut faults =
         Faults::new(random, nodes.clone(), history.clone(), workload.clone(), shape.forgets_votes);
     faults.run(Duration::from_millis(length)).await;
