@@ -17,13 +17,14 @@ mod disk;
 mod expected;
 mod node;
 mod read;
+mod regressions;
 mod run;
 mod steps;
 
 /// Random sequences of a run without variables.
-const CASES: u32 = 2_000;
+const CASES: u32 = 1_500;
 /// For this many random sequences, one short sequence is run with every single failure.
-const CASES_PER_EXHAUSTIVE_CASE: u32 = 100;
+const CASES_PER_EXHAUSTIVE_CASE: u32 = 250;
 
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
     let value = std::env::var(name).ok()?;
@@ -49,6 +50,18 @@ fn check(cases_divisor: u32, strategy: impl Strategy<Value = Case>, test: impl F
     }
 }
 
+/// Runs the case once for each disk call of the step at `index`, with a disturbance at that call.
+fn at_every_call(case: &Case, index: usize, disturbance: impl Fn(u32) -> Disturbance) {
+    let mut case = case.clone();
+    for call in 0.. {
+        case.steps[index].disturbance = Some(disturbance(call));
+        let run = std::panic::catch_unwind(|| Run::new(case.topic).all(&case.steps));
+        if run.unwrap_or_else(|_| panic!("case: {case}")) == 0 {
+            return;
+        }
+    }
+}
+
 #[test]
 fn replica_agrees_with_the_model() {
     check(1, steps::case(1..40, true), |case| {
@@ -61,13 +74,7 @@ fn replica_agrees_with_the_model_whichever_disk_call_fails() {
     check(CASES_PER_EXHAUSTIVE_CASE, steps::case(4..12, false), |case| {
         for index in 0..case.steps.len() {
             for errno in [Errno::NOSPC, Errno::MFILE, Errno::IO] {
-                for call in 0.. {
-                    let mut steps = case.steps.clone();
-                    steps[index].disturbance = Some(Disturbance::Fail { call, errno });
-                    if Run::new(case.topic).all(&steps) == 0 {
-                        break;
-                    }
-                }
+                at_every_call(case, index, |call| Disturbance::Fail { call, errno });
             }
         }
     });

@@ -63,6 +63,7 @@ pub(super) struct State {
     changes_max: Option<u64>,
     opens: u64,
     open_files: u64,
+    bytes_read: u64,
     /// Errors by the call that ends with them.
     refused: BTreeMap<Call, i32>,
 }
@@ -99,6 +100,11 @@ impl MemDisk {
     /// How often a file was opened.
     pub fn opens(&self) -> u64 {
         lock(&self.0).opens
+    }
+
+    /// How many bytes were read.
+    pub fn bytes_read(&self) -> u64 {
+        lock(&self.0).bytes_read
     }
 
     /// How many files are open.
@@ -281,6 +287,9 @@ impl Disk for MemDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = lock(&self.0);
+        if matches!(state.names.get(path), Some(None)) {
+            return Ok(());
+        }
         state.change(Call::Write)?;
         for folder in path.ancestors() {
             state.names.entry(folder.to_owned()).or_insert(None);
@@ -371,6 +380,7 @@ impl DiskFile for MemFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        lock(&self.disk).bytes_read += buffer.len() as u64;
         let contents = lock(&self.contents);
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(contents.current.len());
         let count = buffer.len().min(contents.current.len() - start);

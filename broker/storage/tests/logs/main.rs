@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod aborts;
 mod compaction;
 mod crashes;
+mod recovery;
+mod retention;
 mod support;

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_protocol::records::{Record, RecordBatch, batches};
+use milena_protocol::records::{BatchBuilder, NewRecord, Record, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{
-    Appended, CleanRules, Log, LogConfig, MemDisk, Opening, Placed, ReadLimits, StorageError,
+    Appended, CleanRules, Disk as _, Log, LogConfig, MemDisk, Open, Opening, Placed, ReadLimits, StorageError,
 };
 
 pub(crate) const FOLDER: &str = "/data/truck_gps-0";
@@ -24,6 +24,39 @@ pub(crate) fn open(disk: &MemDisk, opening: Opening) -> Log {
 pub(crate) fn append(log: &Log, batch: &RecordBatch, epoch: i32) -> Result<Appended, StorageError> {
     let placed = Placed { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch) };
     log.append(&[placed], Timestamp(0))
+}
+
+/// One record of 100 bytes.
+pub(crate) fn mk_plain(timestamp: i64) -> RecordBatch {
+    let mut builder = BatchBuilder::default();
+    builder.push(NewRecord {
+        timestamp: Timestamp(timestamp),
+        value: Some(&[7; 32]),
+        ..NewRecord::default()
+    });
+    builder.build()
+}
+
+pub(crate) fn segment_file(base_offset: i64, extension: &str) -> PathBuf {
+    Path::new(FOLDER).join(format!("{base_offset:020}.{extension}"))
+}
+
+/// The files of the log with this ending, in order.
+pub(crate) fn files(disk: &MemDisk, ending: &str) -> Vec<PathBuf> {
+    let entries = disk.list(Path::new(FOLDER)).unwrap();
+    entries.iter().filter(|it| it.name.ends_with(ending)).map(|it| Path::new(FOLDER).join(&it.name)).collect()
+}
+
+pub(crate) fn overwrite(disk: &MemDisk, path: &Path, position: u64, bytes: &[u8]) {
+    disk.open(path, Open::Create).unwrap().write_all_at(&[bytes], position).unwrap();
+}
+
+/// Shuts the log down as a partition does, and returns what the next start knows.
+pub(crate) fn stop(log: &Log) -> Opening {
+    log.write_snapshot(&Vec::new()).unwrap();
+    log.close().unwrap();
+    let (recovery_point, size_bytes) = (Some(log.recovery_point()), Some(log.size_bytes()));
+    Opening { clean: true, recovery_point, size_bytes, ..Opening::default() }
 }
 
 pub(crate) fn mk_rules(now: i64) -> CleanRules {

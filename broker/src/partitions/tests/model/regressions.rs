@@ -1,0 +1,186 @@
+//! Cases of the model test that show one fault each.
+
+use rustix::io::Errno;
+
+use super::at_every_call;
+use super::run::Run;
+use super::steps::Operation::{
+    Compact, DeleteRecords, Fetch, Flush, Maintain, Move, Produce, Read, Retention, Retry, Truncate,
+};
+use super::steps::{Case, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
+
+/// One batch in each segment.
+const DELETED: Topic = Topic {
+    compact: false,
+    delete: true,
+    segment_bytes: 130,
+    retention_bytes: None,
+    has_retention_ms: true,
+    drops_tombstones: false,
+    removes_files_at_once: true,
+};
+const ONE_SEGMENT: Topic = Topic { segment_bytes: 10_000, ..DELETED };
+/// The cleaner merges the small segments that it leaves.
+const COMPACTED: Topic = Topic { compact: true, segment_bytes: 250, ..DELETED };
+
+const ABORT: Kind = Kind::Marker { producer: 0, commits: false };
+const COMMIT: Kind = Kind::Marker { producer: 0, commits: true };
+const IN_TRANSACTION: Kind = Kind::Transactional(0);
+const KILL: Operation = restart(Stop::Kill);
+
+const fn restart(stop: Stop) -> Operation {
+    Operation::Restart { stop, recreate: None }
+}
+
+fn batches(kinds: &[Kind], is_old: bool) -> Vec<NewBatch> {
+    kinds.iter().map(|kind| NewBatch { kind: *kind, records: vec![(0, false)], is_old }).collect()
+}
+
+fn produce(kinds: &[Kind]) -> Operation {
+    Produce(batches(kinds, false))
+}
+
+fn produce_old(count: usize) -> Operation {
+    Produce(batches(&vec![Kind::Plain; count], true))
+}
+
+fn fetch(kinds: &[Kind], lag: usize) -> Operation {
+    Fetch { batches: batches(kinds, false), lag, gap: 0 }
+}
+
+fn case<const N: usize>(topic: Topic, operations: [Operation; N]) -> Case {
+    Case { topic, steps: operations.map(|operation| Step { operation, disturbance: None }).to_vec() }
+}
+
+fn run(case: &Case) {
+    Run::new(case.topic).all(&case.steps);
+}
+
+fn fail_every_call(case: &Case, index: usize) {
+    for errno in [Errno::NOSPC, Errno::MFILE, Errno::IO] {
+        at_every_call(case, index, |call| Disturbance::Fail { call, errno });
+        at_every_call(case, index, |call| Disturbance::FailFrom { call, errno });
+    }
+}
+
+fn run_beside_every_call(case: &Case, index: usize, operation: &Operation) {
+    at_every_call(case, index, |call| Disturbance::Concurrent {
+        call,
+        operation: Box::new(operation.clone()),
+    });
+}
+
+#[test]
+fn log_opens_after_its_only_transaction_was_deleted() {
+    run(&case(ONE_SEGMENT, [produce(&[IN_TRANSACTION, COMMIT, Kind::Plain]), DeleteRecords(1), KILL]));
+}
+
+#[test]
+fn aborted_records_stay_hidden_from_a_reader_beside_the_cleaner_and_retention() {
+    let aborts = [IN_TRANSACTION, ABORT, IN_TRANSACTION, ABORT, Kind::Plain, Kind::Plain, Kind::Plain];
+    run_beside_every_call(&case(COMPACTED, [produce(&aborts), Compact]), 1, &Read);
+    run_beside_every_call(&case(COMPACTED, [produce(&aborts), Read]), 1, &Compact);
+    run_beside_every_call(&case(DELETED, [produce(&aborts), Read]), 1, &DeleteRecords(0));
+}
+
+#[test]
+fn move_keeps_every_abort() {
+    let case = case(ONE_SEGMENT, [produce(&[IN_TRANSACTION, ABORT, IN_TRANSACTION]), Move, Move, Move]);
+    fail_every_call(&case, 1);
+    fail_every_call(&case, 2);
+    run_beside_every_call(&case, 1, &produce(&[ABORT]));
+}
+
+#[test]
+fn abort_is_never_appended_without_its_index_entry() {
+    for append in [produce(&[ABORT]), fetch(&[ABORT], 0)] {
+        let later = produce(&[Kind::Idempotent(0); 4]);
+        fail_every_call(
+            &case(
+                ONE_SEGMENT,
+                [produce(&[Kind::Plain, IN_TRANSACTION]), append, later, restart(Stop::Clean)],
+            ),
+            1,
+        );
+    }
+}
+
+#[test]
+fn abort_of_a_transaction_from_before_a_power_loss_is_indexed() {
+    for seed in 0..40 {
+        let (begin, later) =
+            (produce(&[Kind::Transactional(1); 12]), produce(&[IN_TRANSACTION, ABORT, Kind::Plain]));
+        let end = produce(&[Kind::Marker { producer: 1, commits: false }]);
+        let topic = Topic { segment_bytes: 700, ..DELETED };
+        run(&case(topic, [begin, restart(Stop::Clean), later, KILL, restart(Stop::PowerLoss(seed)), end]));
+    }
+}
+
+#[test]
+fn swap_that_fails_loses_nothing_to_later_retention() {
+    let young = |key| NewBatch { kind: Kind::Plain, records: vec![(key, false)], is_old: false };
+    let old =
+        Produce(vec![
+            NewBatch { records: vec![(0, false); 2], ..batches(&[Kind::Plain], true).remove(0) };
+            3
+        ]);
+    let later = Produce(vec![young(1), young(1), young(1), young(2), young(2), young(2), young(2)]);
+    let topic = Topic { segment_bytes: 280, ..COMPACTED };
+    let case = case(topic, [old, later, Compact, produce(&[Kind::Plain; 3]), Compact, Retention, KILL]);
+    fail_every_call(&case, 4);
+}
+
+#[test]
+fn topic_that_is_created_again_on_a_failing_disk_has_its_own_start_offset() {
+    let later = produce(&[Kind::Plain; 4]);
+    fail_every_call(
+        &case(ONE_SEGMENT, [produce_old(3), DeleteRecords(0), Operation::Recreate, later, KILL]),
+        2,
+    );
+}
+
+#[test]
+fn truncation_that_fails_leaves_the_old_log_or_the_new_one() {
+    let first = fetch(&[Kind::Idempotent(0), IN_TRANSACTION, Kind::Idempotent(0), ABORT, Kind::Plain], 4);
+    let later = fetch(&[COMMIT, Kind::Plain, Kind::Plain], 0);
+    for stop in [Stop::Kill, Stop::PowerLoss(0)] {
+        let steps = [first.clone(), Maintain, Truncate(3), Retry(0), later.clone(), restart(stop)];
+        fail_every_call(&case(DELETED, steps), 2);
+    }
+}
+
+#[test]
+fn producer_state_survives_retention_and_a_power_loss() {
+    let first = Produce(batches(&[Kind::Idempotent(0), Kind::Plain], true));
+    run(&case(DELETED, [first, Retention, Flush, restart(Stop::PowerLoss(0)), Retry(0)]));
+}
+
+#[test]
+fn retention_by_size_does_not_count_the_segments_that_expired() {
+    let topic = Topic { retention_bytes: Some(400), ..DELETED };
+    run(&case(topic, [produce_old(4), produce(&[Kind::Plain; 5]), Retention]));
+}
+
+#[test]
+fn topic_that_is_created_again_during_recovery_replaces_the_old_one() {
+    let recreate = Operation::Restart { stop: Stop::Kill, recreate: Some(Recreate::DuringRecovery) };
+    run(&case(DELETED, [produce_old(3), recreate, produce(&[Kind::Plain]), Retention, KILL]));
+}
+
+#[test]
+fn loss_of_committed_records_is_reported() {
+    run(&case(ONE_SEGMENT, [produce(&[Kind::Plain; 3]), Maintain, restart(Stop::Damage(2))]));
+}
+
+#[test]
+fn power_loss_leaves_no_hole_in_a_compacted_log() {
+    let keys = (0..9).map(|key| NewBatch { kind: Kind::Plain, records: vec![(key, false)], is_old: false });
+    for seed in 0..20 {
+        run(&case(COMPACTED, [Maintain, Produce(keys.clone().collect()), restart(Stop::PowerLoss(seed))]));
+    }
+}
+
+#[test]
+fn last_stable_offset_is_not_below_the_log_start() {
+    run(&case(ONE_SEGMENT, [produce(&[IN_TRANSACTION, Kind::Plain]), DeleteRecords(0)]));
+}

@@ -1,0 +1,232 @@
+//! The aborted index: what the log derives from its batches, what a lookup costs, and how the index is repaired.
+
+use std::sync::Arc;
+
+use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch};
+use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use milena_storage::{
+    AbortedTransaction, Call, Disk, Log, LogConfig, MemDisk, Open, Opening, ReadLimits, StorageError,
+    Survival,
+};
+
+use crate::support::{FOLDER, append, files, open, overwrite, segment_file, stop};
+
+const ENTRY_BYTES: u64 = 34;
+const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
+
+fn builder(producer: i64) -> BatchBuilder {
+    BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), 0).transactional()
+}
+
+fn data(producer: i64) -> RecordBatch {
+    let mut builder = builder(producer);
+    builder.push(NewRecord { timestamp: Timestamp(1), ..NewRecord::default() });
+    builder.build()
+}
+
+fn marker(producer: i64, kind: ControlRecordType) -> RecordBatch {
+    let mut builder = builder(producer);
+    builder.push_control(kind, Timestamp(1), &[0; 6]);
+    builder.build()
+}
+
+/// Appends transactions of one record each. Every third one is committed. Returns the aborted ones.
+fn transact(log: &Log, count: i64) -> Vec<AbortedTransaction> {
+    let transaction = |number: i64| {
+        let (first_offset, producer) = (log.end_offset(), number % 5);
+        let kind = if number % 3 == 2 { ControlRecordType::Commit } else { ControlRecordType::Abort };
+        append(log, &data(producer), 0).unwrap();
+        append(log, &marker(producer, kind), 0).unwrap();
+        let (producer_id, last_offset) = (ProducerId(producer), first_offset + 1);
+        let aborted = AbortedTransaction {
+            first_offset,
+            producer_id,
+            last_offset,
+            last_stable_offset: last_offset + 1,
+        };
+        (kind == ControlRecordType::Abort).then_some(aborted)
+    };
+    (0..count).filter_map(transaction).collect()
+}
+
+fn all(log: &Log) -> Vec<AbortedTransaction> {
+    log.aborted_transactions(Offset(0), Offset(i64::MAX)).unwrap()
+}
+
+fn mk_large_log(disk: &MemDisk, opening: Opening) -> Log {
+    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), opening).unwrap()
+}
+
+#[test]
+fn lookup_returns_exactly_the_transactions_in_its_range() {
+    let disk = MemDisk::new();
+    for log in [open(&MemDisk::new(), Opening::default()), mk_large_log(&disk, Opening::default())] {
+        let aborted = transact(&log, 700);
+        for (from, length) in (0..1_400).step_by(7).flat_map(|from| [(from, 1), (from, 400)]) {
+            let (from, to) = (Offset(from), Offset(from + length));
+            let expected: Vec<_> =
+                aborted.iter().filter(|it| it.last_offset >= from && it.first_offset < to).copied().collect();
+            assert_eq!(log.aborted_transactions(from, to).unwrap(), expected, "{from}..{to}");
+        }
+    }
+}
+
+#[test]
+fn read_finds_a_transaction_that_was_aborted_many_segments_later() {
+    let log = open(&MemDisk::new(), Opening::default());
+    append(&log, &data(9), 0).unwrap();
+    let inner = transact(&log, 30);
+    append(&log, &marker(9, ControlRecordType::Abort), 0).unwrap();
+    assert!(all(&log)[..inner.len()].iter().all(|it| it.last_stable_offset == Offset(0)));
+    let limits = ReadLimits { end_offset: Offset(2), bytes_max: 1 << 20, at_least_one: true };
+    let (_, aborted) = log.read_committed(Offset(0), limits).unwrap();
+    assert_eq!(
+        aborted.iter().map(|it| (it.producer_id.0, it.first_offset.0)).collect::<Vec<_>>(),
+        [(9, 0), (0, 1)]
+    );
+}
+
+#[test]
+fn abort_costs_the_same_after_100_000_aborts_as_after_ten() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    let cost = || {
+        // One of the two appends may write pending entries of a sparse index.
+        let costs = (0..2).map(|_| {
+            let before = (disk.bytes_read(), disk.opens(), disk.changes());
+            transact(&log, 1);
+            (disk.bytes_read() - before.0, disk.opens() - before.1, disk.changes() - before.2)
+        });
+        costs.min().unwrap()
+    };
+    (0..10).for_each(|_| drop(transact(&log, 1)));
+    let after_ten = cost();
+    (0..100_000).for_each(|_| drop(transact(&log, 1)));
+    assert_eq!((cost(), after_ten), ((0, 0, 3), (0, 0, 3)));
+    let before = disk.bytes_read();
+    assert_eq!(log.aborted_transactions(Offset(1_000), Offset(1_002)).unwrap().len(), 1);
+    assert!(disk.bytes_read() - before < 64 << 10, "a lookup is a binary search");
+}
+
+#[test]
+fn abort_that_is_undone_leaves_its_transaction_open() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    let mut aborted = transact(&log, 1);
+    append(&log, &data(1), 0).unwrap();
+    disk.refuse(Call::Write, Some(28));
+    assert!(append(&log, &marker(1, ControlRecordType::Abort), 0).unwrap_err().is_full());
+    disk.refuse(Call::Write, None);
+    assert_eq!((all(&log), disk.read(&segment_file(0, "txnindex")).unwrap().len()), (aborted.clone(), 34));
+    append(&log, &marker(1, ControlRecordType::Abort), 0).unwrap();
+    let (first_offset, last_offset, last_stable_offset) = (Offset(2), Offset(3), Offset(4));
+    aborted.push(AbortedTransaction {
+        first_offset,
+        producer_id: ProducerId(1),
+        last_offset,
+        last_stable_offset,
+    });
+    assert_eq!(all(&log), aborted);
+}
+
+#[test]
+fn truncation_opens_a_transaction_again() {
+    let log = open(&MemDisk::new(), Opening::default());
+    let mut aborted = transact(&log, 10);
+    let last = aborted.pop().unwrap();
+    log.truncate_to(last.last_offset).unwrap();
+    assert_eq!(all(&log), aborted);
+    append(&log, &marker(last.producer_id.0, ControlRecordType::Abort), 0).unwrap();
+    assert_eq!(all(&log).last(), Some(&last));
+}
+
+#[test]
+fn recovery_repairs_the_entries_beyond_the_recovery_point_and_writes_no_others() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    let mut aborted = transact(&log, 200);
+    log.checkpoint().unwrap();
+    let opening = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
+    let durable = aborted.len() as u64 * ENTRY_BYTES;
+    aborted.extend(transact(&log, 9));
+    let (path, whole) = (segment_file(0, "txnindex"), disk.read(&segment_file(0, "txnindex")).unwrap());
+    let damages: [&dyn Fn(&MemDisk); 4] = [
+        &|disk| overwrite(disk, &path, durable, &[0; 40]),
+        &|disk| disk.open(&path, Open::Existing).unwrap().set_len(durable + 50).unwrap(),
+        &|disk| overwrite(disk, &path, whole.len() as u64, &whole[..68]),
+        &|disk| disk.refuse(Call::Write, Some(28)),
+    ];
+    for damage in damages {
+        let disk = disk.crash(Survival::All);
+        damage(&disk);
+        assert_eq!(all(&mk_large_log(&disk, opening)), aborted);
+        assert_eq!(disk.read(&path).unwrap(), whole);
+    }
+    let before = disk.crash(Survival::None);
+    assert_eq!(all(&mk_large_log(&before, opening)).len() as u64 * ENTRY_BYTES, durable);
+}
+
+#[test]
+fn entry_without_its_marker_is_removed() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 1);
+    disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(data(0).size_bytes() as u64).unwrap();
+    assert_eq!(all(&mk_large_log(&disk, Opening::default())), []);
+}
+
+#[test]
+fn durable_index_is_rebuilt_on_request_and_where_files_show_a_loss() {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    let aborted = transact(&log, 30);
+    let (clean, second) = (stop(&log), files(&disk, ".txnindex").remove(1));
+    let lose = |disk: &MemDisk| disk.remove_file(&second).unwrap();
+    let cases: [(&dyn Fn(&MemDisk), bool); 5] = [
+        (&lose, true),
+        (&|disk| disk.open(&second, Open::Existing).unwrap().set_len(17).unwrap(), false),
+        (&|disk| (lose(disk), disk.remove_file(&second.with_extension("index")).unwrap()).0, false),
+        (&|disk| (lose(disk), disk.remove_file(&second.with_extension("timeindex")).unwrap()).0, false),
+        (&|disk| (lose(disk), overwrite(disk, &second.with_file_name(REBUILD_MARKER), 0, b"")).0, false),
+    ];
+    for (number, (damage, rebuilds_aborted_index)) in cases.into_iter().enumerate() {
+        for opening in [clean, Opening { clean: false, ..clean }] {
+            let disk = disk.crash(Survival::All);
+            damage(&disk);
+            assert_eq!(all(&open(&disk, Opening { rebuilds_aborted_index, ..opening })), aborted, "{number}");
+            assert_eq!(all(&open(&disk.crash(Survival::None), opening)), aborted, "{number} is durable");
+            assert_eq!(files(&disk, REBUILD_MARKER).len(), 0);
+        }
+    }
+    lose(&disk);
+    assert_ne!(all(&open(&disk, clean)), aborted, "an ordinary start reads no durable segment");
+}
+
+#[test]
+fn rebuild_that_a_crash_interrupts_is_repeated() {
+    let written = MemDisk::new();
+    let log = open(&written, Opening::default());
+    let (aborted, opening) = (transact(&log, 12), Opening { clean: false, ..stop(&log) });
+    for extension in ["txnindex", "index"] {
+        written.remove_file(&segment_file(0, extension)).unwrap();
+    }
+    let reopen = |disk: &MemDisk| {
+        drop(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), opening))
+    };
+    let check =
+        |crash: &milena_storage::disk::Crash, (): &()| assert_eq!(all(&open(&crash.disk, opening)), aborted);
+    milena_storage::disk::crash_everywhere(|| written.crash(Survival::All), reopen, check);
+}
+
+#[test]
+fn damaged_or_missing_entry_is_an_error_and_not_a_commit() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 2);
+    let (path, lookup) = (segment_file(0, "txnindex"), || log.aborted_transactions(Offset(0), Offset(4)));
+    disk.open(&path, Open::Existing).unwrap().set_len(ENTRY_BYTES).unwrap();
+    assert!(matches!(lookup(), Err(StorageError::Io { .. })));
+    overwrite(&disk, &path, ENTRY_BYTES, &[0; 34]);
+    assert!(matches!(lookup(), Err(StorageError::Corrupt { position: ENTRY_BYTES, .. })));
+    assert!(log.is_closed());
+}

@@ -1,0 +1,174 @@
+//! What recovery takes for damage, and what becomes of the bytes that it removes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crc_fast::{CrcAlgorithm, checksum};
+use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_storage::{Call, Disk, Log, MemDisk, Open, Opening, Placed, ReadLimits, StorageError, Survival};
+
+use crate::support::{
+    FOLDER, append, batches_of, files, mk_config, mk_plain, open, overwrite, segment_file, stop,
+};
+
+const BATCH_BYTES: u64 = 100;
+const NO_SPACE: i32 = 28;
+
+/// Segments of six batches, at the offsets 0, 6, 12 and so on.
+fn mk_disk(batches: i64) -> MemDisk {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    (0..batches).for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
+    disk
+}
+
+fn contents(disk: &MemDisk, ending: &str) -> Vec<u8> {
+    files(disk, ending).iter().flat_map(|path| disk.read(path).unwrap()).collect()
+}
+
+fn try_open(disk: &MemDisk) -> Result<Log, StorageError> {
+    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), Opening::default())
+}
+
+#[test]
+fn every_removed_byte_is_in_a_side_file() {
+    let disk = mk_disk(20);
+    overwrite(&disk, &segment_file(6, "log"), 2 * BATCH_BYTES + 90, b"?");
+    let before = contents(&disk, ".log");
+    let log = open(&disk, Opening::default());
+    let repair = log.repair().unwrap();
+    assert_eq!(
+        (log.end_offset(), repair.position, repair.bytes),
+        (Offset(8), 2 * BATCH_BYTES, 12 * BATCH_BYTES)
+    );
+    assert_eq!((repair.side_files.len(), &repair.side_files), (3, &files(&disk, ".truncated")));
+    let disk = disk.crash(Survival::None);
+    assert!(before.ends_with(&contents(&disk, ".truncated")));
+    assert_eq!(contents(&disk, ".truncated").len() as u64, repair.bytes);
+    assert_eq!(files(&disk, ".index").len(), 2);
+}
+
+#[test]
+fn zeros_of_a_preallocated_segment_need_no_side_file() {
+    let disk = mk_disk(2);
+    disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(200_000).unwrap();
+    overwrite(&disk, &segment_file(9, "log"), 0, b"");
+    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(2));
+    assert_eq!((files(&disk, ".truncated").len(), files(&disk, ".log").len()), (0, 1));
+}
+
+#[test]
+fn oldest_side_files_go_beyond_the_limit() {
+    let disk = mk_disk(2);
+    for time in 1..=1_000 {
+        overwrite(&disk, &Path::new(FOLDER).join(format!("{time}-0-0.truncated")), 0, b"x");
+    }
+    overwrite(&disk, &segment_file(0, "log"), BATCH_BYTES + 90, b"?");
+    let log = open(&disk, Opening { now: Timestamp(2_000), ..Opening::default() });
+    let kept = files(&disk, ".truncated");
+    assert!(kept.contains(&log.repair().unwrap().side_files[0]));
+    assert!(kept.len() == 1_000 && !kept.contains(&Path::new(FOLDER).join("1-0-0.truncated")));
+}
+
+#[test]
+fn full_disk_gives_up_a_partial_write_but_no_valid_batch() {
+    for (damaged, opens) in [(2, true), (1, false)] {
+        let disk = mk_disk(3);
+        overwrite(&disk, &segment_file(0, "log"), damaged * BATCH_BYTES + 90, b"?");
+        let before = contents(&disk, ".log");
+        disk.refuse(Call::Write, Some(NO_SPACE));
+        assert_eq!(try_open(&disk).is_ok(), opens);
+        assert_eq!(contents(&disk, ".log") == before, !opens);
+        assert_eq!(files(&disk, ".truncated").len(), 0);
+    }
+}
+
+#[test]
+fn damaged_base_offset_is_the_damage_and_not_the_batch_after_it() {
+    for base_offset in [0_i64, 3, 1_000, 1 << 40, -1] {
+        let disk = mk_disk(5);
+        overwrite(&disk, &segment_file(0, "log"), 2 * BATCH_BYTES, &base_offset.to_be_bytes());
+        assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(2), "{base_offset}");
+    }
+}
+
+#[test]
+fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() {
+    let disk = MemDisk::new();
+    let (log, batch) = (open(&disk, Opening::default()), mk_plain(1));
+    for base_offset in (5..100).step_by(5).map(Offset) {
+        log.append(&[Placed { batch: &batch, base_offset, leader_epoch: LeaderEpoch(0) }], Timestamp(0))
+            .unwrap();
+    }
+    assert_eq!(batches_of(&open(&disk.crash(Survival::All), Opening::default())), batches_of(&log));
+    disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(5 * BATCH_BYTES).unwrap();
+    let with_gaps = open(&disk.crash(Survival::All), Opening { may_have_gaps: true, ..Opening::default() });
+    assert_eq!(
+        (with_gaps.end_offset(), open(&disk, Opening::default()).end_offset()),
+        (Offset(96), Offset(26))
+    );
+}
+
+#[test]
+fn offsets_beyond_the_reach_of_a_segment_begin_another_one() {
+    let (disk, batch) = (MemDisk::new(), mk_plain(1));
+    let log = open(&disk, Opening::default());
+    let place = |base: i64| Placed { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
+    let reach = i64::from(i32::MAX);
+    for (base, segments) in [(0, 1), (reach - 1, 1), (reach, 2), (4 * reach, 3)] {
+        log.append(&[place(base)], Timestamp(0)).unwrap();
+        assert_eq!((log.end_offset(), log.segment_count()), (Offset(base + 1), segments));
+    }
+    for batches in [&[place(5 * reach), place(7 * reach)][..], &[place(i64::MAX - 1)], &[place(0)]] {
+        assert!(matches!(log.append(batches, Timestamp(0)), Err(StorageError::OutOfRange { .. })));
+    }
+    assert!(log.truncate_fully(Offset(-1)).is_err() && log.truncate_fully(Offset(i64::MAX)).is_err());
+    assert_eq!(batches_of(&open(&disk, stop(&log))).len(), 4);
+}
+
+fn legacy_entry(offset: i64, magic: u8) -> Vec<u8> {
+    let timestamp = if magic == 1 { &77_i64.to_be_bytes()[..] } else { &[] };
+    let body = [&[magic, 0], timestamp, &(-1_i32).to_be_bytes(), &1_i32.to_be_bytes(), b"v"].concat();
+    let crc = u32::try_from(checksum(CrcAlgorithm::Crc32IsoHdlc, &body)).unwrap();
+    let length = i32::try_from(body.len() + 4).unwrap();
+    [&offset.to_be_bytes()[..], &length.to_be_bytes(), &crc.to_be_bytes(), &body].concat()
+}
+
+#[test]
+fn messages_of_the_formats_0_and_1_are_kept_and_read() {
+    let (disk, path) = (mk_disk(1), segment_file(0, "log"));
+    let later = mk_plain(1).stamped(Offset(3), LeaderEpoch(0));
+    let tail = [&legacy_entry(1, 0), &legacy_entry(2, 1), &later.bytes()[..]].concat();
+    overwrite(&disk, &path, BATCH_BYTES, &tail);
+    let log = open(&disk.crash(Survival::All), Opening::default());
+    assert_eq!((log.end_offset(), log.repair()), (Offset(4), None));
+    assert_eq!(log.times_of(Offset(0)).unwrap().unwrap().largest, Timestamp(77));
+    let limits = ReadLimits { end_offset: Offset(4), bytes_max: 1 << 20, at_least_one: true };
+    assert_eq!(log.read(Offset(1), limits).unwrap().into_bytes().unwrap(), tail);
+    overwrite(&disk, &path, BATCH_BYTES + 26, b"?");
+    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(1), "a wrong CRC is damage");
+}
+
+#[test]
+fn clean_shutdown_vouches_only_for_a_log_of_its_size() {
+    let disk = mk_disk(10);
+    let opening = stop(&open(&disk, Opening::default()));
+    disk.remove_file(&segment_file(6, "log")).unwrap();
+    assert_eq!(open(&disk, opening).end_offset(), Offset(6));
+    assert_eq!(files(&disk, "index").len(), 2, "indexes without their segment are removed");
+}
+
+#[test]
+fn largest_timestamp_of_a_truncated_segment_survives_its_roll() {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    [1, 1, 1, 500, 900]
+        .into_iter()
+        .for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
+    log.checkpoint().unwrap();
+    log.truncate_to(Offset(4)).unwrap();
+    log.begin_segment(Timestamp(0)).unwrap();
+    let opening = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
+    let largest = open(&disk.crash(Survival::None), opening).times_of(Offset(0)).unwrap().unwrap().largest;
+    assert_eq!(largest, Timestamp(500));
+}

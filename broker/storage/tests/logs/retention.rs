@@ -1,0 +1,77 @@
+//! Which segments retention deletes.
+
+use milena_protocol::{Offset, Timestamp};
+use milena_storage::{Call, Log, MemDisk, Opening, Retention};
+
+use crate::support::{append, files, mk_plain, open};
+
+const NOW: Timestamp = Timestamp(1_000);
+const SEGMENT_BYTES: u64 = 600;
+
+/// A full segment of six records for each timestamp.
+fn mk_log(disk: &MemDisk, timestamps: &[i64]) -> Log {
+    let log = open(disk, Opening::default());
+    for timestamp in timestamps.iter().flat_map(|timestamp| [*timestamp; 6]) {
+        append(&log, &mk_plain(timestamp), 0).unwrap();
+    }
+    log
+}
+
+fn start_after(log: &Log, retention: Retention, high_watermark: i64) -> i64 {
+    log.roll_if_expired(NOW, retention, Offset(high_watermark), &Vec::new()).unwrap();
+    log.delete_old(NOW, retention, Offset(high_watermark)).unwrap();
+    log.start_offset().0
+}
+
+#[test]
+fn size_deletes_first_and_age_deletes_from_the_rest() {
+    let (age, all) = (Some(100), 24);
+    let cases = [
+        ([1, 1, 900, 900], age, Some(2 * SEGMENT_BYTES), all, 12),
+        ([1, 1, 900, 900], age, Some(SEGMENT_BYTES + 1), all, 12),
+        ([1, 1, 900, 900], age, Some(SEGMENT_BYTES), all, 18),
+        ([900, 899, 900, 1], age, Some(3 * SEGMENT_BYTES), all, 12),
+        ([900, 1, 1, 1], age, None, all, 0),
+        ([1, 1, 1, 1], None, Some(4 * SEGMENT_BYTES), all, 0),
+        ([1, 1, 1, 1], age, None, all, 24),
+        ([900; 4], None, Some(0), all, 24),
+        ([1, 1, 1, 1], age, None, 23, 18),
+        ([1, 1, 1, 1], age, Some(0), 12, 12),
+        ([1, 1, 1, 1], age, Some(0), 11, 6),
+    ];
+    for (timestamps, age_ms_max, bytes_max, high_watermark, start) in cases {
+        let (disk, retention) = (MemDisk::new(), Retention { age_ms_max, bytes_max });
+        let log = mk_log(&disk, &timestamps);
+        for _ in 0..2 {
+            assert_eq!(start_after(&log, retention, high_watermark), start, "{timestamps:?} {retention:?}");
+        }
+        assert_eq!(log.segment_count() as i64, (4 - start / 6).max(1));
+        assert_eq!(files(&disk, ".log").len(), log.segment_count());
+    }
+}
+
+#[test]
+fn disk_without_space_for_a_snapshot_or_a_longer_name_still_loses_its_segments() {
+    let disk = MemDisk::new();
+    let log = mk_log(&disk, &[1, 1]);
+    disk.refuse(Call::Rename, Some(28));
+    assert_eq!(start_after(&log, Retention { age_ms_max: Some(1), bytes_max: None }, 12), 12);
+    assert_eq!((files(&disk, ".log").len(), log.is_closed()), (1, false));
+}
+
+#[test]
+fn snapshots_go_with_their_segments() {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    for _ in 0..3 {
+        for _ in 0..6 {
+            append(&log, &mk_plain(1), 0).unwrap();
+            log.write_snapshot(&Vec::new()).unwrap();
+        }
+    }
+    assert_eq!(files(&disk, ".snapshot").len(), 3);
+    log.advance_start(Offset(13)).unwrap();
+    assert_eq!(files(&disk, ".snapshot").len(), 2);
+    log.truncate_to(Offset(15)).unwrap();
+    assert_eq!(log.replay(&mut ()).unwrap(), Offset(12));
+}
