@@ -188,7 +188,7 @@ impl Broker {
         self.follow(stop);
         if self.config.roles.is_broker {
             self.exchange_isr(tasks, stop);
-            self.partitions.lost_are_known(&self.quorum).await;
+            self.partitions.await_loss_reports(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
             self.maintain_coordinators(stop);

@@ -46,6 +46,7 @@ mod moves;
 mod offline;
 mod producer_ids;
 mod recover;
+mod reopen;
 mod shutdown;
 mod truncation;
 
@@ -96,6 +97,8 @@ struct Hosted {
     image: MetadataImage,
     by_id: imbl::HashMap<TopicId, Arc<HostedTopic>>,
     by_name: imbl::HashMap<ByteString, Arc<HostedTopic>>,
+    /// An offline replica has returned in the change that is being made.
+    has_reopened: bool,
 }
 
 /// The partitions of one topic that are here.
@@ -201,8 +204,10 @@ impl Partitions {
     /// Brings what is here in line with `image`. The changes are those since the image that the logs were opened or last
     /// changed for, which only this type knows.
     pub(crate) fn apply(&self, image: &MetadataImage) {
-        let _changes = self.0.lock_changes();
-        let mut hosted = Hosted::clone(&self.0.hosted.load());
+        self.0.change_hosted(|hosted| self.apply_to(hosted, image));
+    }
+
+    fn apply_to(&self, hosted: &mut Hosted, image: &MetadataImage) {
         let delta = &MetadataDelta::between(&hosted.image, image);
         hosted.image = image.clone();
         // A topic may be created again under the name of one that is deleted, so the old folders move first.
@@ -214,10 +219,10 @@ impl Partitions {
         self.0.forget_lost(image);
         let mut removed = Vec::new();
         for topic in &delta.created_topics {
-            self.host(&mut hosted, topic, &mut removed);
+            self.host(hosted, topic, &mut removed);
         }
         for (_, topic) in &delta.changed_topics {
-            self.host(&mut hosted, topic, &mut removed);
+            self.host(hosted, topic, &mut removed);
         }
         if !delta.changed_brokers.is_empty() {
             for partition in hosted.partitions() {
@@ -226,13 +231,8 @@ impl Partitions {
                 partition.see_brokers(&|node| live_replica(image, assigned?, node));
             }
         }
-        self.configure(&hosted, delta);
+        self.configure(hosted, delta);
         self.0.delete(&removed);
-        let has_reopened = self.0.reopen(&mut hosted);
-        self.0.hosted.store(Arc::new(hosted));
-        if has_reopened {
-            self.0.reopened.notify_one();
-        }
     }
 
     /// Opens the partitions of `topic` that belong here, updates those that are here, takes out the others.
@@ -248,13 +248,14 @@ impl Partitions {
             }
             let create = || {
                 let dir = self.0.place(topic, (index, image))?;
-                self.0.open_or_take_offline(&LogToOpen {
-                    topic,
-                    index,
-                    config: config(),
-                    dir,
-                    recovery: None,
-                })
+                let log = LogToOpen { topic, index, config: config(), dir, recovery: None };
+                if self.0.is_opening(&log.key()) {
+                    return self.0.serve_or_take_offline(
+                        &log,
+                        Err(anyhow::anyhow!("a deleted log of this name is being opened")),
+                    );
+                }
+                self.0.serve_or_take_offline(&log, self.0.open_partition(&log))
             };
             if let Some(partition) = partitions.get(&index).cloned().or_else(create) {
                 self.0.take_role(&hosted.image, &partition, image);

@@ -79,6 +79,10 @@ impl Fetching {
 
     pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
         let mut state = self.state();
+        if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
+            // The position and the failure of the closed log do not apply to the one that was opened again.
+            state.fetcher.forget(key);
+        }
         state.fetcher.follow(key, partition.topic.clone(), epoch, partition.position());
         state.targets.partitions.insert(key, partition);
         self.changed.notify_one();
@@ -216,7 +220,7 @@ impl Fetching {
                 self.on_position(&truncation.partition, truncation.leader_epoch, position);
             }
         }
-        let may_wait_for_disk = appends.iter().any(|(partition, ..)| partition.syncs_appends());
+        let may_wait_for_disk = appends.iter().any(|(partition, _, fetched)| partition.may_sync(fetched));
         let append = || {
             for (partition, leader_epoch, fetched) in appends {
                 if partition.is_throttled_follower() {

@@ -14,10 +14,13 @@ use milena_core::partition::Replica;
 use milena_protocol::{ErrorCode, Timestamp};
 use milena_storage::{Log, StorageError};
 
-use super::Partition;
+use super::{Partition, now};
 
 /// How long appends may fail before the replica leaves its work to the others.
 const UNDONE_MS_MAX: i64 = 2_000;
+
+/// A replica that serves for this long has recovered. One that is closed sooner waits longer for its next attempt.
+const RECOVERED_AFTER_MS: i64 = 60_000;
 
 /// A failed change of a log whose consequences are already in effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -48,6 +51,8 @@ pub(super) struct Failures {
     undone_since: AtomicI64,
     /// An error was logged since the last successful change. Repetitions are not logged.
     has_logged: AtomicBool,
+    /// The failures in a row before this log was opened, and the time at which it was.
+    inherited: OnceLock<(u32, Timestamp)>,
 }
 
 impl Partition {
@@ -131,6 +136,19 @@ impl Partition {
         self.progress.send_modify(|progress| progress.has_failed = true);
         dir.has_closed_logs.store(true, Ordering::Release);
         Failure::Closed
+    }
+
+    /// Takes over the number of failures in a row from the offline replica that this partition replaces.
+    pub(crate) fn inherit_failures(&self, count: u32) {
+        self.failures.inherited.get_or_init(|| (count, now()));
+    }
+
+    /// The inherited failures, unless the replica has recovered since.
+    pub(crate) fn recent_failures(&self) -> u32 {
+        let inherited = self.failures.inherited.get();
+        inherited
+            .filter(|(_, since)| now().ms_since(*since) < RECOVERED_AFTER_MS)
+            .map_or(0, |(count, _)| *count)
     }
 
     /// The reason why the replica is closed, if it is.

@@ -47,9 +47,9 @@ impl Partition {
         Position { log_end: self.log().end_offset(), last_epoch }
     }
 
-    /// Whether `flush.messages` may make an append wait for the disk.
-    pub(crate) fn syncs_appends(&self) -> bool {
-        self.config.load().flush_messages < i64::MAX
+    /// Whether appending `fetched` may wait for a sync: for `flush.messages`, or before segments are deleted.
+    pub(crate) fn may_sync(&self, fetched: &Fetched) -> bool {
+        self.config.load().flush_messages < i64::MAX || fetched.log_start > self.log().start_offset()
     }
 
     /// Appends what the leader of `epoch` has behind this log, and learns how far it is committed and where it starts.

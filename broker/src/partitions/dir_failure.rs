@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use milena_core::config::broker::log;
 use milena_protocol::Uuid;
 
-use super::{Hosted, LogDir, Partitions};
+use super::{LogDir, Partitions};
 use crate::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
 use crate::task;
@@ -63,18 +63,17 @@ impl Partitions {
     /// Takes out the logs of a directory.
     pub(super) fn give_up(&self, dir: &LogDir) {
         self.0.dirs.unmark_failed(&*self.0.disk);
-        let _changes = self.0.lock_changes();
-        let mut hosted = Hosted::clone(&self.0.hosted.load());
         let mut lost = 0;
-        for partition in self.all() {
-            if partition.is_in(dir) {
-                self.0.take_offline(&mut hosted, &partition);
-                lost += 1;
-            } else if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {
-                self.0.cancel_move(&partition);
+        self.0.change_hosted(|hosted| {
+            for partition in self.all() {
+                if partition.is_in(dir) {
+                    self.0.take_offline(hosted, &partition);
+                    lost += 1;
+                } else if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {
+                    self.0.cancel_move(&partition);
+                }
             }
-        }
-        self.0.hosted.store(Arc::new(hosted));
+        });
         if lost > 0 {
             tracing::error!(folder = %dir.folder.display(), lost, "logs of a failed directory are given up");
         }

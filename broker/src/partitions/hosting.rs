@@ -62,7 +62,7 @@ impl LogToOpen<'_> {
         // log, and only a power loss can take the end of a segment.
         let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
             || checkpoints.offset(File::CleanerOffsets, key) > recovery_point
-            || self.config.cleanup_compact && (!self.dir.may_have_holes || recovery.checks_whole_log);
+            || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
         Opening {
             clean: recovery.is_clean,
             recovery_point,
@@ -100,11 +100,16 @@ impl Inner {
         let Some((_, assigned)) = self.assignment(image, &id) else { return };
         let stored = assigned.directory(self.node_id);
         let directory = match partition.future_dir() {
-            Some(target) if stored == Some(target.id) || self.moves.is_reported(&id) => target.id,
+            Some(target) if self.moves.has_reported(&id, stored == Some(target.id)) => target.id,
             _ if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
             _ => dir.id,
         };
-        if stored != Some(directory) {
+        // Kafka's controller elects by the directory before an assignment, so it needs a second one to end a time offline.
+        let is_electable =
+            assigned.isr.contains(&self.node_id) || assigned.eligible_leader_replicas.contains(&self.node_id);
+        let awaits_election =
+            assigned.leader == NodeId::NONE && is_electable && image.is_active(self.node_id);
+        if stored != Some(directory) || awaits_election {
             self.assignments.submit(id, directory);
         }
     }

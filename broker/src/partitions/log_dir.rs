@@ -50,10 +50,10 @@ pub(crate) struct LogDir {
     last_run: Option<Run>,
     /// The last run ended with the machine: logs that were made and never written to may be missing.
     lost_machine: bool,
-    /// A power loss may have taken the ends of segments, before this run or before one that did not recover every log.
-    pub(super) may_have_holes: bool,
-    /// The logs that the last clean shutdown could not close.
-    pub(super) unclean_logs: BTreeSet<PartitionKey>,
+    /// Logs may not be recovered yet from a power loss, before this run or before an earlier one.
+    pub(super) has_power_loss: AtomicBool,
+    /// The last run ended with a clean shutdown that closed every log.
+    pub(super) closed_all_logs: bool,
     pub(super) checkpoints: Mutex<Checkpoints>,
     /// A log was closed after a failure, and is not offline yet.
     pub(crate) has_closed_logs: AtomicBool,
@@ -61,8 +61,8 @@ pub(crate) struct LogDir {
     logs: AtomicUsize,
     /// Folders of copies of logs that the start found.
     futures: Mutex<Vec<(PartitionKey, PathBuf)>>,
-    /// Partitions with a deleted copy that could not be renamed. The next start must not resume it.
-    stale_copies: Mutex<BTreeSet<PartitionKey>>,
+    /// The directory holds a copy of a log that no move keeps up to date. The next start must not resume it.
+    pub(super) has_stale_copy: AtomicBool,
     /// Logs that the last run noted here, and that the start did not find; `None` where the notes are gone too.
     missing: Mutex<Option<BTreeSet<PartitionKey>>>,
     /// Logs that were made since the notes were written: by this run, and by the last one.
@@ -81,27 +81,28 @@ impl LogDir {
             last_end: None,
             last_run: None,
             lost_machine: false,
-            may_have_holes: false,
-            unclean_logs: BTreeSet::new(),
+            has_power_loss: AtomicBool::new(false),
+            closed_all_logs: false,
             checkpoints: Mutex::default(),
             has_closed_logs: AtomicBool::new(false),
             logs: AtomicUsize::new(0),
             futures: Mutex::default(),
-            stale_copies: Mutex::default(),
+            has_stale_copy: AtomicBool::new(false),
             missing: Mutex::default(),
             made: Made::default(),
             were_made: BTreeSet::new(),
         }
     }
 
-    fn open(directory: &Directory, disk: &dyn Disk, metrics: StorageMetrics) -> Self {
+    fn open(directory: &Directory, disk: &dyn Disk, metrics: StorageMetrics) -> Result<Self, StorageError> {
         let mut dir = Self::new(&directory.folder, directory.id.unwrap_or_default(), metrics);
         match directory.id {
-            Some(_) => {
-                if let Err(error) = dir.read_last_run(disk) {
-                    dir.health.fail(&error.to_string());
-                }
-            }
+            Some(_) => match dir.read_last_run(disk) {
+                // This error says nothing about the directory, which would stay offline for the whole run.
+                Err(error) if error.is_out_of_files() => return Err(error),
+                Err(error) => dir.health.fail(&error.to_string()),
+                Ok(()) => {}
+            },
             None => dir.health.fail("it could not be read at the start"),
         }
         dir.last_run = Run::read(disk, &dir.folder);
@@ -111,15 +112,15 @@ impl LogDir {
             dir.last_run = run.write(disk, &dir.folder).ok().map(|()| run);
         }
         dir.was_online = dir.is_online();
-        dir
+        Ok(dir)
     }
 
     fn read_last_run(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
         self.were_made = made::read(disk, &self.folder)?;
-        self.unclean_logs = CleanShutdown::unclean_logs(disk, &self.folder)?;
+        self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.folder)?;
         self.last_end = CleanShutdown::take(disk, &self.folder)?;
         self.lost_machine = self.last_end.is_none() && machine_has_ended(disk, &self.folder)?;
-        self.may_have_holes = remember_power_loss(disk, &self.folder, self.lost_machine)?;
+        self.has_power_loss = remember_power_loss(disk, &self.folder, self.lost_machine)?.into();
         Ok(())
     }
 
@@ -164,13 +165,13 @@ impl LogDir {
         self.health.check_read().is_ok()
     }
 
-    /// Whether the last run ended with a clean shutdown that closed this log.
-    pub(super) fn was_closed(&self, key: &PartitionKey) -> bool {
-        self.last_end.is_some() && !self.unclean_logs.contains(key)
+    pub(super) fn has_power_loss(&self) -> bool {
+        self.has_power_loss.load(Ordering::Relaxed)
     }
 
-    pub(super) fn stale_copies(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
-        self.stale_copies.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Whether the directory should have everything that the broker wrote to it.
+    pub(super) fn has_kept_writes(&self) -> bool {
+        self.last_whole_run().is_some() && !self.has_power_loss()
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, folder: PathBuf) {
@@ -211,8 +212,8 @@ impl LogDirs {
         disk: &dyn Disk,
         (live, metrics): (LiveProperties, &StorageMetrics),
     ) -> anyhow::Result<Self> {
-        let open = |directory| Arc::new(LogDir::open(directory, disk, metrics.clone()));
-        let all: Vec<_> = directories.iter().map(open).collect();
+        let open = |directory| LogDir::open(directory, disk, metrics.clone()).map(Arc::new);
+        let all: Vec<_> = directories.iter().map(open).collect::<Result<_, _>>()?;
         let of_metadata = all.iter().find(|dir| dir.folder == config.metadata_dir).cloned();
         ensure!(all.iter().any(|dir| dir.is_online()), "none of the log directories can be used");
         if let Some(dir) = &of_metadata {

@@ -30,6 +30,9 @@ use super::{Inner, Partitions, key};
 use crate::exchange::Key;
 use crate::quorum::QuorumHandle;
 
+/// The lowest stored high watermark that counts as proof of a log after a power loss too.
+const HAD_RECORDS: Offset = Offset(1);
+
 /// The logs that the start missed.
 #[derive(Debug, Default)]
 pub(super) struct LostLogs {
@@ -50,7 +53,7 @@ impl LostLogs {
 
 impl Partitions {
     /// Resolves when the metadata shows every log that was reported as lost or offline. This broker may then be unfenced.
-    pub(crate) async fn lost_are_known(&self, quorum: &QuorumHandle) {
+    pub(crate) async fn await_loss_reports(&self, quorum: &QuorumHandle) {
         let reported = self.0.lost.reported().clone();
         if !reported.is_empty() {
             tracing::warn!(
@@ -59,7 +62,7 @@ impl Partitions {
             );
         }
         quorum.committed_where(|image| reported.iter().all(|key| self.0.is_known(image, key))).await;
-        quorum.committed_where(|image| self.0.are_offline_replicas_reported(image)).await;
+        quorum.committed_where(|image| self.0.shows_offline_replicas(image)).await;
     }
 }
 
@@ -95,7 +98,7 @@ impl Inner {
             // Until the metadata has the loss, this line tells the next start that the log existed.
             let mut checkpoints = home.checkpoints();
             let committed = checkpoints.offset(File::HighWatermarks, &key).unwrap_or_default();
-            checkpoints.set(File::HighWatermarks, &key, committed.max(Offset(1)));
+            checkpoints.set(File::HighWatermarks, &key, committed.max(HAD_RECORDS));
         }
         if (home.is_some() || was_offline) && !may_begin(self.node_id, assigned) {
             self.lost.reported().insert((topic, index));

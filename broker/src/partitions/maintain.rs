@@ -33,7 +33,8 @@ impl Partitions {
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
         self.every(("log flush", LOOK_INTERVAL), (tasks, stop), Self::flush_and_sweep);
-        self.every(("offline replicas", RESUME_INTERVAL), (tasks, stop), Self::resume);
+        self.every(("offline replicas", RESUME_INTERVAL), (tasks, stop), Self::report_failures);
+        self.every(("log recovery", RESUME_INTERVAL), (tasks, stop), Self::reopen_logs);
         let checkpoints: [(Duration, Write); 3] = [
             (recovery_points, Self::write_recovery_points),
             (start_offsets, Self::write_start_offsets),

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -58,9 +59,12 @@ impl Moves {
         self.wishes().remove(key).filter(|dir| dir.is_online())
     }
 
-    /// Whether the target directory of a move was reported to the controller.
-    pub(super) fn is_reported(&self, key: &Key) -> bool {
-        self.moving().get(key).is_some_and(|moving| moving.is_told)
+    /// Whether the controller may know the target directory of a move. `is_stored` says that the metadata has it.
+    pub(super) fn has_reported(&self, key: &Key, is_stored: bool) -> bool {
+        self.moving().get_mut(key).is_some_and(|moving| {
+            moving.is_told |= is_stored;
+            moving.is_told
+        })
     }
 
     fn moving(&self) -> MutexGuard<'_, BTreeMap<Key, Move>> {
@@ -273,7 +277,7 @@ impl Inner {
         match self.disk.rename(folder, &renamed) {
             Ok(()) => self.condemned.add(renamed, delay_ms),
             Err(_) => {
-                dir.stale_copies().insert(key.clone());
+                dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.condemned.add(folder.to_owned(), 0);
             }
         }
@@ -288,10 +292,21 @@ impl Inner {
                 let is_copy = |partition: &&Arc<Partition>| self.is_copy(partition, dir, &folder);
                 match partition.filter(is_copy) {
                     Some(partition) => self.resume_move(partition, dir, folder),
+                    None if self.may_be_only_copy(hosted, &key, &folder) => {
+                        dir.has_stale_copy.store(true, Ordering::Relaxed)
+                    }
                     None => self.condemn(&key, dir, (&folder, 0)),
                 }
             }
         }
+    }
+
+    /// Whether a copy may belong to a replica of this broker whose log is not open.
+    fn may_be_only_copy(&self, hosted: &Hosted, key: &PartitionKey, folder: &Path) -> bool {
+        let Some(topic) = hosted.image.topic(&key.topic) else { return false };
+        let is_open = hosted.by_id.get(&topic.id).is_some_and(|it| it.contains_key(&key.index));
+        let is_of_topic = || dir::read_topic_id(&*self.disk, folder).map_or(true, |id| id == Some(topic.id));
+        !is_open && self.assignment(&hosted.image, &(topic.id, key.index)).is_some() && is_of_topic()
     }
 
     fn is_copy(&self, partition: &Arc<Partition>, dir: &LogDir, folder: &Path) -> bool {
@@ -300,7 +315,7 @@ impl Inner {
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, dir: &Arc<LogDir>, found: PathBuf) {
-        let is_whole = dir.was_closed(&partition.key) && partition.dir().was_closed(&partition.key);
+        let is_whole = dir.closed_all_logs && partition.dir().closed_all_logs;
         let mut folder = found;
         if !is_whole {
             // After a crash nobody knows whether the two are the same as far as they go.

@@ -1,28 +1,30 @@
-//! Replicas of this broker that do not serve, and their return.
+//! Replicas of this broker that do not serve, and their reports to the controller. [`super::reopen`] brings them back.
 //!
 //! | state | cause | the controller is told | ends |
 //! |---|---|---|---|
 //! | not created | a new log could not be created | [`CLOSED`], if another replica can lead | when a retry succeeds |
-//! | unopened | recovery failed | [`CLOSED`] | when a retry succeeds |
+//! | unopened | recovery failed, or the log may be in a failed directory | [`CLOSED`] | when a retry succeeds |
 //! | closed | a change failed and was not undone | [`CLOSED`] | as unopened, once the metadata shows the report |
-//! | incomplete | the log ends below its high watermark | [`INCOMPLETE`] | once the metadata shows the report |
+//! | incomplete | the log ends below its high watermark | [`INCOMPLETE`] | once the metadata shows the report, and see below |
 //!
 //! A closed replica waits for the metadata because it must not lead again in the same epoch: its log and its pending ISR
 //! change are no longer the same. An incomplete one keeps its stored high watermark until then, so the next start finds the
-//! loss too. Retries back off up to [`RETRY_TURNS_MAX`] turns of [`Partitions::resume`].
+//! loss too.
+//!
+//! A power loss takes unsynced records from any replica, so the controller's rules for an unclean shutdown decide who leads
+//! then. After any other loss the replica also waits for a leader while another replica can have the records.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
-use milena_protocol::TopicId;
+use milena_protocol::{NodeId, TopicId};
 use milena_storage::{PartitionKey, StorageError};
 
 use super::checkpoints::File;
 use super::hosting::{LogToOpen, Recovery};
-use super::{Hosted, Inner, LogDir, Partitions, lost};
+use super::{Hosted, Inner, LogDir, lost};
 use crate::exchange::Key;
 use crate::partition::Partition;
 
@@ -34,9 +36,14 @@ pub(super) struct OfflineReplica {
     pub(super) dir: Arc<LogDir>,
     pub(super) state: State,
     /// `None` for a log that is to be created.
-    recovery: Option<Recovery>,
-    failed_attempts: u32,
-    turns_to_wait: u32,
+    pub(super) recovery: Option<Recovery>,
+    /// Failures in a row, including those of a log that opened and was closed again soon.
+    pub(super) failures: u32,
+    pub(super) turns_to_wait: u32,
+    /// A retry is running, without the lock of changes. The replica must not be deleted meanwhile.
+    pub(super) is_opening: bool,
+    /// The metadata has shown the report of an incomplete log.
+    was_reported: bool,
 }
 
 pub(super) enum State {
@@ -47,41 +54,15 @@ pub(super) enum State {
 }
 
 impl OfflineReplica {
-    pub(super) fn needs_recovery_in(&self, dir: &LogDir) -> bool {
-        std::ptr::eq(&*self.dir, dir) && matches!(self.state, State::Unopened)
-    }
-}
-
-impl Partitions {
-    /// One turn of the work that follows failures: takes closed logs offline, probes full directories, informs the
-    /// controller, and retries the logs that are due. Blocks.
-    pub(super) fn resume(&self) {
-        let disk = &*self.0.disk;
-        let was_full = |dir: &&Arc<LogDir>| dir.health.is_full();
-        let full: Vec<_> =
-            self.dirs().iter().filter(was_full).inspect(|dir| _ = dir.health.probe(disk)).collect();
-        let has_closed =
-            self.dirs().iter().filter(|dir| dir.has_closed_logs.swap(false, Ordering::Acquire)).count() > 0;
-        if full.is_empty() && !has_closed && self.0.offline().is_empty() {
-            return;
-        }
-        let _changes = self.0.lock_changes();
-        let mut hosted = Hosted::clone(&self.0.hosted.load());
-        let closed: Vec<_> = hosted.partitions().filter(|it| it.close_cause().is_some()).cloned().collect();
-        closed.iter().for_each(|partition| self.0.take_offline(&mut hosted, partition));
-        for partition in hosted.partitions().filter(|it| full.iter().any(|dir| it.is_in(dir))) {
-            self.0.report_directory(&hosted.image, partition);
-        }
-        for replica in self.0.offline().values_mut() {
-            let has_space_again =
-                full.iter().any(|dir| Arc::ptr_eq(dir, &replica.dir) && !dir.health.is_full());
-            replica.turns_to_wait = if has_space_again { 0 } else { replica.turns_to_wait.saturating_sub(1) };
-        }
-        let has_opened = self.0.reopen(&mut hosted);
-        self.0.hosted.store(Arc::new(hosted));
-        if has_opened {
-            self.0.reopened.notify_one();
-        }
+    fn new(
+        key: PartitionKey,
+        dir: Arc<LogDir>,
+        state: State,
+        recovery: Option<Recovery>,
+        failures: u32,
+    ) -> Self {
+        let turns_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TURNS_MAX);
+        Self { key, dir, state, recovery, failures, turns_to_wait, is_opening: false, was_reported: false }
     }
 }
 
@@ -90,13 +71,17 @@ impl Inner {
         self.offline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens or creates a log. If it cannot serve, it is offline from now on.
-    pub(super) fn open_or_take_offline(&self, log: &LogToOpen<'_>) -> Option<Arc<Partition>> {
-        let (id, key) = ((log.topic.id, log.index), log.key());
-        let mut recovery = log.recovery;
-        let state = match self.open_partition(log) {
+    /// Takes in the result of opening or creating a log. A log that cannot serve is offline from now on.
+    pub(super) fn serve_or_take_offline(
+        &self,
+        log: &LogToOpen<'_>,
+        opened: anyhow::Result<Partition>,
+    ) -> Option<Arc<Partition>> {
+        let (id, key, mut recovery) = ((log.topic.id, log.index), log.key(), log.recovery);
+        let failures = self.offline().remove(&id).map_or(0, |before| before.failures);
+        let state = match opened {
             Ok(partition) if !log.has_lost_records(&partition) => {
-                self.offline().remove(&id);
+                partition.inherit_failures(failures);
                 return Some(Arc::new(partition));
             }
             Ok(partition) => {
@@ -120,22 +105,19 @@ impl Inner {
                         "cannot open log, it stays offline until a retry succeeds"
                     );
                 }
-                // A check of the whole log truncates it at the damage, so another replica must have the records.
-                if let (Some(recovery), Some(StorageError::Corrupt { .. })) = (&mut recovery, of_storage) {
-                    recovery.is_clean = false;
-                    recovery.checks_whole_log =
-                        log.assigned().is_some_and(|it| lost::others_count(self.node_id, it));
+                if let Some(recovery) = &mut recovery {
+                    // The attempt may have changed the files, and a person may change them before the next one.
+                    (recovery.is_clean, recovery.has_topic_id) = (false, false);
+                    // A check of the whole log truncates it at the damage, so another replica must have the records.
+                    recovery.checks_whole_log = matches!(of_storage, Some(StorageError::Corrupt { .. }))
+                        && log.assigned().is_some_and(|it| lost::others_count(self.node_id, it));
                 }
                 if recovery.is_some() { State::Unopened } else { State::NotCreated }
             }
         };
-        let mut offline = self.offline();
-        let failed_attempts = offline.get(&id).map_or(0, |before| before.failed_attempts).saturating_add(1);
-        let backoff = 2_u32.saturating_pow(failed_attempts.saturating_sub(2)).min(RETRY_TURNS_MAX);
-        let turns_to_wait = if matches!(state, State::Incomplete(_)) { 0 } else { backoff };
-        offline.insert(
+        self.offline().insert(
             id,
-            OfflineReplica { key, dir: log.dir.clone(), state, recovery, failed_attempts, turns_to_wait },
+            OfflineReplica::new(key, log.dir.clone(), state, recovery, failures.saturating_add(1)),
         );
         None
     }
@@ -149,24 +131,26 @@ impl Inner {
         dir.checkpoints().update(&File::ALL, partition);
         let is_damaged = partition.close_cause().is_some_and(|cause| cause.is_damage);
         let recovery = Some(Recovery { rebuilds_aborted_index: is_damaged, ..Recovery::default() });
-        let (key, state) = (partition.key.clone(), State::Closed);
-        let replica = OfflineReplica { key, dir, state, recovery, failed_attempts: 0, turns_to_wait: 0 };
+        let failures = partition.recent_failures().saturating_add(1);
+        let replica = OfflineReplica::new(partition.key.clone(), dir, State::Closed, recovery, failures);
         self.offline().insert((partition.topic_id, partition.index), replica);
     }
 
     /// Keeps a replica offline whose log may be in the directory `failed`.
     pub(super) fn await_directory(&self, topic_id: TopicId, key: PartitionKey, failed: &Arc<LogDir>) {
         failed.takes_log();
-        let (id, dir, state) = ((topic_id, key.index), failed.clone(), State::Unopened);
+        let id = (topic_id, key.index);
         self.offline().insert(
             id,
-            OfflineReplica { key, dir, state, recovery: None, failed_attempts: 0, turns_to_wait: 0 },
+            OfflineReplica::new(key, failed.clone(), State::Unopened, Some(Recovery::default()), 0),
         );
     }
 
     /// Deletes the offline replicas that `image` no longer places on this broker.
     pub(super) fn forget_unassigned(&self, image: &MetadataImage) {
-        let is_gone = |id: &Key, _: &mut OfflineReplica| self.assignment(image, id).is_none();
+        let is_gone = |id: &Key, replica: &mut OfflineReplica| {
+            !replica.is_opening && self.assignment(image, id).is_none()
+        };
         let gone: Vec<_> = self.offline().extract_if(.., is_gone).collect();
         for ((topic_id, _), OfflineReplica { key, dir, .. }) in gone {
             dir.loses_log();
@@ -175,55 +159,21 @@ impl Inner {
         }
     }
 
-    /// Reports the offline replicas to the controller, and opens those that are due. Returns whether any serves again.
-    pub(super) fn reopen(&self, hosted: &mut Hosted) -> bool {
-        let image = hosted.image.clone();
-        let mut due = Vec::new();
-        for (id, replica) in self.offline().iter().filter(|(_, replica)| replica.dir.is_online()) {
-            let Some((topic, assigned)) = self.assignment(&image, id) else { continue };
-            let may_open = self.is_reported(replica, assigned) || matches!(replica.state, State::Unopened);
-            if may_open && replica.turns_to_wait == 0 {
-                let recovered =
-                    if let State::Incomplete(it) = &replica.state { Some(it.clone()) } else { None };
-                if let Some(partition) = &recovered {
-                    replica.dir.checkpoints().lower(&replica.key, partition.log_end_offset());
-                }
-                due.push((topic, id.1, replica.dir.clone(), replica.recovery, recovered));
-            }
-        }
-        let mut has_opened = false;
-        for (topic, index, dir, recovery, recovered) in due {
-            let log =
-                LogToOpen { topic, index, config: self.topic_config(&image, &topic.name), dir, recovery };
-            let opened = match recovered {
-                Some(partition) => self.lower_checkpoints(&partition).ok().map(|()| partition),
-                None => self.open_or_take_offline(&log),
-            };
-            if let (Some(partition), Some(assigned)) = (opened, log.assigned()) {
-                self.offline().remove(&(topic.id, index));
-                partition.configure(log.config.clone());
-                self.take_role(&image, &partition, assigned);
-                self.report_directory(&image, &partition);
-                hosted.insert_partition(partition);
-                has_opened = true;
-            }
-        }
-        self.report_offline(&image);
-        has_opened
-    }
-
+    /// Reports the offline replicas whose state `image` does not show.
     pub(super) fn report_offline(&self, image: &MetadataImage) {
-        for (id, replica) in self.offline().iter() {
+        for (id, replica) in self.offline().iter_mut() {
             let Some((_, assigned)) = self.assignment(image, id) else { continue };
             // The controller learns of a failed directory from the heartbeats, but the metadata may name another one.
             let is_named = |dir: &Arc<LogDir>| assigned.directory(self.node_id) == Some(dir.id);
             if !replica.dir.is_online() && !self.dirs.online().any(is_named) {
                 continue;
             }
+            replica.was_reported =
+                matches!(replica.state, State::Incomplete(_)) && self.shows_report(assigned, replica);
             let directory = match replica.state {
                 State::NotCreated if !self.can_another_lead(image, assigned) => replica.dir.id,
-                State::Incomplete(_) if !self.is_reported(replica, assigned) => INCOMPLETE,
-                State::Incomplete(_) => continue,
+                State::Incomplete(_) if replica.was_reported => continue,
+                State::Incomplete(_) => INCOMPLETE,
                 State::NotCreated | State::Unopened | State::Closed => CLOSED,
             };
             if assigned.directory(self.node_id) != Some(directory) && !self.is_lost(assigned) {
@@ -233,19 +183,38 @@ impl Inner {
     }
 
     /// Whether `image` shows the report of every offline replica that must not be elected.
-    pub(super) fn are_offline_replicas_reported(&self, image: &MetadataImage) -> bool {
+    pub(super) fn shows_offline_replicas(&self, image: &MetadataImage) -> bool {
         self.offline().iter().filter(|(_, replica)| replica.dir.is_online()).all(|(id, replica)| {
-            self.assignment(image, id).is_none_or(|(_, assigned)| self.is_reported(replica, assigned))
+            self.assignment(image, id).is_none_or(|(_, assigned)| self.shows_report(assigned, replica))
         })
     }
 
-    fn is_reported(&self, replica: &OfflineReplica, assigned: &PartitionImage) -> bool {
+    /// Whether the metadata allows an offline replica to serve again.
+    pub(super) fn may_return(&self, assigned: &PartitionImage, replica: &OfflineReplica) -> bool {
+        let may_have_records = |node: &NodeId| {
+            *node != self.node_id && !matches!(assigned.directory(*node), Some(LOST | INCOMPLETE))
+        };
+        let awaits_leader = || {
+            assigned.leader == NodeId::NONE
+                && replica.dir.has_kept_writes()
+                && assigned.replicas.iter().any(may_have_records)
+        };
+        replica.dir.is_online()
+            && match replica.state {
+                State::NotCreated | State::Unopened => true,
+                State::Closed => self.shows_report(assigned, replica),
+                State::Incomplete(_) => self.shows_report(assigned, replica) && !awaits_leader(),
+            }
+    }
+
+    fn shows_report(&self, assigned: &PartitionImage, replica: &OfflineReplica) -> bool {
         let directory = assigned.directory(self.node_id);
         self.is_lost(assigned)
             || match replica.state {
                 State::NotCreated => true,
                 State::Unopened | State::Closed => matches!(directory, Some(CLOSED | INCOMPLETE)),
-                State::Incomplete(_) => directory == Some(INCOMPLETE),
+                // An unclean election by a person replaces the report with a directory.
+                State::Incomplete(_) => directory == Some(INCOMPLETE) || replica.was_reported,
             }
     }
 

@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use milena_core::config::broker::log;
 use milena_core::metadata::MetadataImage;
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_protocol::{Offset, Uuid};
+use milena_storage::PartitionKey;
 use milena_storage::dir::{self, DELETED_SUFFIX};
-use milena_storage::{PartitionKey, forget_power_loss};
+use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
 use super::hosting::{LogToOpen, Recovery};
@@ -24,6 +26,8 @@ use crate::task::{self, in_parallel};
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Ending of the folder of a log that the metadata does not know.
 const STRAY_SUFFIX: &str = "-stray";
+/// A stored high watermark that makes a log count as incomplete.
+const BEYOND_ANY_END: Offset = Offset(i64::MAX);
 /// Between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -78,6 +82,12 @@ impl Partitions {
     }
 }
 
+/// Such an error says nothing about a directory, which would stay offline for the whole run.
+fn is_out_of_files(error: &anyhow::Error) -> bool {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    causes.any(|cause| matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE)))
+}
+
 impl Inner {
     /// Threads that open or close logs.
     pub(super) fn threads(&self) -> usize {
@@ -90,7 +100,7 @@ impl Inner {
         let logs = self.logs_to_open(image)?;
         let progress = Progress::new(&self.metrics, logs.len());
         let opened = in_parallel(logs, self.threads(), |log| {
-            let partition = self.open_or_take_offline(&log);
+            let partition = self.serve_or_take_offline(&log, self.open_partition(&log));
             progress.opened(partition.as_ref().map_or(0, |it| it.scanned_bytes()));
             partition
         });
@@ -108,11 +118,7 @@ impl Inner {
             // These files tell a log that is gone from one that never existed. The periodic work repeats a failed write.
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
-        let is_recovered = |dir: &LogDir| !self.offline().values().any(|it| it.needs_recovery_in(dir));
-        for dir in self.dirs.online().filter(|dir| dir.may_have_holes && is_recovered(dir)) {
-            // If the file stays, the next start is only stricter than it has to be.
-            forget_power_loss(&*self.disk, &dir.folder).ok();
-        }
+        self.forget_power_losses();
         self.hosted.store(Arc::new(hosted));
         self.is_recovered.store(true, Ordering::Release);
         let clean = self.dirs.all().iter().all(|dir| dir.last_end.is_some());
@@ -161,7 +167,7 @@ impl Inner {
         for dir in self.dirs.online() {
             let known = match self.known_logs_in(dir, image) {
                 Ok(known) => known,
-                Err(error) if self.dirs.all().len() > 1 => {
+                Err(error) if self.dirs.all().len() > 1 && !is_out_of_files(&error) => {
                     dir.health.fail(&format!("{error:#}"));
                     continue;
                 }
@@ -191,9 +197,11 @@ impl Inner {
         for (key, folder) in dir.take_futures() {
             let partition = image.partition(&key.topic, key.index);
             let assigned = partition.and_then(|partition| partition.directory(self.node_id));
+            // The report of an offline replica has replaced the directory in the metadata.
+            let may_be_named = assigned.is_some_and(|it| [dir.id, CLOSED, INCOMPLETE].contains(&it));
             let topic_id = image.topic(&key.topic).map(|topic| topic.id);
             if all.contains_key(&key)
-                || assigned != Some(dir.id)
+                || !may_be_named
                 || dir::read_topic_id(&*self.disk, &folder)? != topic_id
             {
                 dir.found_future(key, folder);
@@ -203,14 +211,14 @@ impl Inner {
                 (topic_id, self.dirs.all().iter().find(|dir| !dir.is_online()))
             {
                 // The log may come back with its directory, and it can have more records than the copy.
-                dir.stale_copies().insert(key.clone());
+                dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.await_directory(topic_id, key, failed);
                 continue;
             }
             let target = dir.folder.join(key.to_string());
             tracing::warn!(log = %key, folder = %target.display(), "a copy takes the place of its log, which is gone");
             // The log can have had later records, so the copy counts as incomplete whatever its end.
-            dir.checkpoints().set(File::HighWatermarks, &key, Offset(i64::MAX));
+            dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
             dir.write_checkpoints(&*self.disk, &File::ALL)?;
             self.disk.rename(&folder, &target).with_context(|| format!("rename {}", folder.display()))?;
             all.insert(key, (dir.clone(), Recovery::default()));
@@ -254,7 +262,7 @@ impl Inner {
                 checkpoints.remove(&key);
             }
             let recovery = Recovery {
-                is_clean: dir.was_closed(&key),
+                is_clean: dir.closed_all_logs,
                 size_bytes: sizes.get(&key).copied(),
                 has_topic_id,
                 checks_whole_log: false,

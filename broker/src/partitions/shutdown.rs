@@ -1,8 +1,9 @@
 //! The clean shutdown: closes every log at once, syncs each disk once, and marks the directories.
 //!
-//! A log that is offline or cannot be closed does not make its directory unclean. The marker file names it, and the next
-//! start recovers it.
+//! If a log is offline or cannot be closed, the directory gets a marker of Milena's own. The broker then still registers as
+//! after a clean shutdown, but any version of Milena or Kafka recovers the logs from their recovery points.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
@@ -25,7 +26,7 @@ impl Partitions {
             // The directories are as the run before left them.
             let mut marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.last_end?)));
             return Ok(
-                marked.try_for_each(|(dir, end)| end.write_except(disk, &dir.folder, &dir.unclean_logs))?
+                marked.try_for_each(|(dir, end)| end.write_as(disk, &dir.folder, dir.closed_all_logs))?
             );
         }
         let _changes = self.0.lock_changes();
@@ -49,10 +50,10 @@ impl Partitions {
         for dir in self.0.dirs.online() {
             let here = closed.iter().filter(|(_, partition)| partition.is_in(dir));
             dir::write_log_sizes(disk, &dir.folder, here.map(|(_, it)| (it.key.clone(), it.size_bytes())))?;
-            let mut unclean = dir.stale_copies().clone();
-            unclean.extend(failed.iter().map(|(_, partition)| partition.key.clone()));
-            unclean.extend(self.0.offline().values().map(|replica| replica.key.clone()));
-            CleanShutdown { broker_epoch }.write_except(disk, &dir.folder, &unclean)?;
+            let has_unclosed_log = dir.has_stale_copy.load(Ordering::Relaxed)
+                || failed.iter().any(|(_, partition)| partition.is_in(dir))
+                || self.0.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir));
+            CleanShutdown { broker_epoch }.write_as(disk, &dir.folder, !has_unclosed_log)?;
         }
         Ok(())
     }

@@ -147,7 +147,8 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
         };
         compact().unwrap_err();
         assert_eq!(partition.close_cause().is_some(), is_swap, "{call:?}");
-        partitions.resume();
+        partitions.report_failures();
+        partitions.reopen_logs();
         assert_eq!(partitions.of(TOPIC, PartitionIndex(0)).is_err(), is_swap, "{call:?}");
         let killed = sole(&open(&disk.crash(Survival::All), &image).await);
         let found = crashes::values(&killed);
@@ -195,11 +196,13 @@ async fn log_that_found_no_room_or_too_many_open_files_is_told_of_once_it_is_ope
         let opened = || partitions.of(TOPIC, PartitionIndex(0)).map(drop);
         assert_eq!(opened(), Err(ErrorCode::KafkaStorageError));
         assert_eq!(partitions.reopened().now_or_never(), None);
-        partitions.resume();
+        partitions.report_failures();
+        partitions.reopen_logs();
         assert_eq!(opened(), Err(ErrorCode::KafkaStorageError));
         assert_eq!(partitions.reopened().now_or_never(), None);
         disk.refuse(Call::Open, None);
-        partitions.resume();
+        partitions.report_failures();
+        partitions.reopen_logs();
         assert_eq!(opened(), Ok(()), "{errno}");
         assert_eq!(partitions.reopened().now_or_never(), Some(()));
     }

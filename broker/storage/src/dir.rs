@@ -8,14 +8,15 @@
 //! | `replication-offset-checkpoint` | per partition, the high watermark |
 //! | `cleaner-offset-checkpoint` | per compacted partition, up to which offset it is clean |
 //! | `log-start-offset-checkpoint` | per partition, below which offset records were deleted, where that is inside a segment |
-//! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) and the logs that need recovery nevertheless |
+//! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) |
+//! | `.milena_partial_shutdown` | the same, if a log was offline and still needs recovery |
 //! | `.milena_log_sizes` | per partition, the bytes of the log at the last clean shutdown |
 //! | `.milena_run` | under which epoch the broker is registered, or about to be: see [`Run`](crate::Run) |
 //! | `.milena_power_loss` | exists from the first start after a power loss until every log is recovered |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log on its way out |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -37,8 +38,7 @@ const START_OFFSETS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_SIZES: &str = ".milena_log_sizes";
-/// A field of [`CLEAN_SHUTDOWN`] that Apache Kafka ignores.
-const UNCLEAN_LOGS: &str = "\"uncleanLogs\":[";
+pub(crate) const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
 /// Ending of the folder of a log that is being deleted.
 pub const DELETED_SUFFIX: &str = "-delete";
 /// The longest name a folder may have, in bytes.
@@ -163,9 +163,15 @@ impl CleanShutdown {
     /// # Errors
     /// Of the disk.
     pub fn take(disk: &dyn Disk, folder: &Path) -> Result<Option<Self>, StorageError> {
-        let path = folder.join(CLEAN_SHUTDOWN);
-        let Some(contents) = read_optional(disk, &path)? else { return Ok(None) };
-        disk.remove_file(&path).context("remove", &path)?;
+        let mut found = None;
+        // Kafka leaves Milena's marker alone, so its own is the newer one.
+        for path in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN].map(|name| folder.join(name)) {
+            if let Some(contents) = read_optional(disk, &path)? {
+                disk.remove_file(&path).context("remove", &path)?;
+                found = Some(contents);
+            }
+        }
+        let Some(contents) = found else { return Ok(None) };
         disk.sync_dir(folder).context("sync folder", folder)?;
         let text = String::from_utf8_lossy(&contents);
         let digits = text.split_once("\"brokerEpoch\"").map(|(_, rest)| rest.trim_start_matches([':', ' ']));
@@ -178,35 +184,25 @@ impl CleanShutdown {
     /// # Errors
     /// Of the disk.
     pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        self.write_except(disk, folder, &BTreeSet::new())
+        self.write_as(disk, folder, true)
     }
 
-    /// [`CleanShutdown::write`] for a directory in which `unclean_logs` were not closed.
+    /// [`CleanShutdown::write`], with a name that Apache Kafka ignores unless all logs were closed.
     ///
     /// # Errors
     /// Disk errors.
-    pub fn write_except(
-        self,
-        disk: &dyn Disk,
-        folder: &Path,
-        unclean_logs: &BTreeSet<PartitionKey>,
-    ) -> Result<(), StorageError> {
-        let names: Vec<_> = unclean_logs.iter().map(|key| format!("\"{key}\"")).collect();
-        let logs =
-            if names.is_empty() { String::new() } else { format!("{UNCLEAN_LOGS}{}],", names.join(",")) };
-        let text = format!("{{\"version\":0,{logs}\"brokerEpoch\":{}}}", self.broker_epoch);
-        disk.replace(&folder.join(CLEAN_SHUTDOWN), text.as_bytes(), true)
+    pub fn write_as(self, disk: &dyn Disk, folder: &Path, closed_all_logs: bool) -> Result<(), StorageError> {
+        let path = folder.join(if closed_all_logs { CLEAN_SHUTDOWN } else { PARTIAL_SHUTDOWN });
+        let text = format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch);
+        disk.replace(&path, text.as_bytes(), true)
     }
 
-    /// The logs that the last clean shutdown did not close. Call this before [`CleanShutdown::take`].
+    /// Whether the last shutdown closed all logs. Call this before [`CleanShutdown::take`].
     ///
     /// # Errors
     /// Disk errors.
-    pub fn unclean_logs(disk: &dyn Disk, folder: &Path) -> Result<BTreeSet<PartitionKey>, StorageError> {
-        let contents = read_optional(disk, &folder.join(CLEAN_SHUTDOWN))?.unwrap_or_default();
-        let text = String::from_utf8_lossy(&contents);
-        let names = text.split_once(UNCLEAN_LOGS).and_then(|(_, rest)| rest.split(']').next()).unwrap_or("");
-        Ok(names.split(',').filter_map(|name| PartitionKey::of_folder(name.trim_matches('"'))).collect())
+    pub fn has_closed_all_logs(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
+        Ok(read_optional(disk, &folder.join(CLEAN_SHUTDOWN))?.is_some())
     }
 }
 

@@ -20,7 +20,7 @@ use std::path::Path;
 
 use milena_protocol::Uuid;
 
-use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, read_optional};
+use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, PARTIAL_SHUTDOWN, read_optional};
 use crate::disk::{Disk, Open, remove_if_there};
 use crate::error::{Context, StorageError};
 
@@ -143,7 +143,8 @@ pub fn forget_power_loss(disk: &dyn Disk, folder: &Path) -> Result<(), StorageEr
 pub fn may_be_snapshot(disk: &dyn Disk, folder: &Path) -> bool {
     let Ok(contents) = disk.read(&folder.join(RUN)) else { return false };
     let is_remounted = |mark: Mark<'_>| mark.is_of_this_boot(disk) && mark.is_on_other_mount(disk, folder);
-    Mark::parse(&contents).is_some_and(is_remounted) && disk.read(&folder.join(CLEAN_SHUTDOWN)).is_err()
+    Mark::parse(&contents).is_some_and(is_remounted)
+        && [CLEAN_SHUTDOWN, PARTIAL_SHUTDOWN].iter().all(|name| disk.read(&folder.join(name)).is_err())
 }
 
 fn mount_id(disk: &dyn Disk, folder: &Path) -> String {

@@ -3,7 +3,8 @@
 //! - Who is not a replica of the partition is NOT_LEADER_OR_FOLLOWER.
 //! - A replica in a directory that is not online leaves the ISR, and its broker leads the partition no more.
 //! - A replica that its broker reports as [`LOST`] has no log: the broker is not eligible to lead the partition either.
-//! - The same holds for an [`INCOMPLETE`] one. It can still be elected uncleanly once its broker names its directory again.
+//! - The same holds for an [`INCOMPLETE`] one. Once its broker names its directory again, it counts like a replica after an
+//!   unclean shutdown.
 //! - A new log in place of one that is gone stays [`LOST`] until the replica is in sync: until then others have more.
 //!   Apache Kafka lets it lead, without records.
 //!

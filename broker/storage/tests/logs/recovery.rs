@@ -34,6 +34,7 @@ fn try_open(disk: &MemDisk) -> Result<Log, StorageError> {
 fn every_removed_byte_is_in_a_side_file() {
     let disk = mk_disk(20);
     overwrite(&disk, &segment_file(6, "log"), 2 * BATCH_BYTES + 90, b"?");
+    disk.sync_all(Path::new(FOLDER)).unwrap();
     let before = contents(&disk, ".log");
     let log = open(&disk, Opening::default());
     let repair = log.repair().unwrap();

@@ -20,7 +20,7 @@ use crate::partition::{Isolation, Partition};
 mod operations;
 
 /// Turns of the periodic work within which a replica on a healthy disk must serve again.
-const TURNS_MAX: usize = 8;
+const TURNS_MAX: usize = 40;
 
 /// Clones share the state, so that a hook can run an operation inside another one.
 #[derive(Clone)]
@@ -221,7 +221,8 @@ impl Run {
             if node.partitions.is_none() || has_failed_dir(&node) {
                 assert!(node.start(false), "the broker does not start");
             }
-            node.partitions().resume();
+            node.partitions().report_failures();
+            node.partitions().reopen_logs();
             node.run_controller();
             if node.partition().is_some() && !is_reserved(node.assigned().directories[0]) {
                 return;
