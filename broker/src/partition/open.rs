@@ -118,7 +118,7 @@ impl Partition {
 
     /// Takes in that the disk was synced after [`Partition::close`].
     pub(crate) fn closed(&self) {
-        self.log().finished();
+        self.log().mark_durable();
     }
 
     /// Moves the recovery point to the end where it fell far behind and the log has come to rest.

@@ -37,9 +37,11 @@ impl Partition {
         self.config.load().file_delete_delay_ms
     }
 
-    /// Removes the files of deleted segments after `file.delete.delay.ms`.
+    /// Removes the files of deleted segments after `file.delete.delay.ms`, or at once if the disk is full.
     pub(crate) fn sweep(&self) -> Result<(), Failure> {
-        self.in_folder(|| self.change_log(|log| log.sweep(now()))).map(drop)
+        let is_full = self.dir().health.is_full();
+        self.in_folder(|| self.change_log(|log| if is_full { log.sweep_now() } else { log.sweep(now()) }))
+            .map(drop)
     }
 
     /// The log start offset after the records below `wanted` are deleted. -1 stands for the high watermark.

@@ -12,7 +12,6 @@
 //! index keeps a handle to the file and the number of entries, so a missing or damaged entry is an error and never means
 //! that nothing was aborted.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -180,7 +179,7 @@ impl AbortedIndex {
         let mut bytes = vec![0; ((end - first).min(BLOCK_ENTRIES) * ENTRY_BYTES) as usize];
         let read = self.file.get().map_or(Ok(0), |file| file.read_at(&mut bytes, first * ENTRY_BYTES));
         if read.context("read", &self.path)? < bytes.len() {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).context("read", &self.path);
+            return Err(StorageError::corrupt(&self.path, first * ENTRY_BYTES, "entries are missing"));
         }
         Ok(bytes.chunks_exact(ENTRY_BYTES as usize).map(decode).collect())
     }

@@ -153,6 +153,7 @@ impl<E: Entry> Index<E> {
         self.file.write_all_at(&[&bytes], position).context("write index", &self.path)?;
         let mut tail = self.write_tail();
         tail.entries.drain(..count);
+        tail.entries.shrink_to(TAIL_ENTRIES_MAX);
         tail.written += u32::try_from(count).unwrap_or(u32::MAX);
         Ok(())
     }

@@ -292,7 +292,10 @@ impl Log {
     }
 
     /// Runs a change that leaves the log as it was after a transient error. Any other error closes the log.
-    fn undoable<T>(&self, change: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
+    fn close_unless_transient<T>(
+        &self,
+        change: impl FnOnce() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         change().inspect_err(|error| {
             self.is_closed.fetch_or(!error.is_transient(), Ordering::AcqRel);
         })

@@ -57,9 +57,11 @@ impl Log {
     ) -> Result<Appended, StorageError> {
         let mut writer = self.lock_to_change()?;
         let Some(last) = batches.last() else { return Ok(Appended { end_offset: self.end_offset() }) };
-        let active = self.undoable(|| self.prepare(&mut writer, batches, now, producers))?;
+        let active = self.close_unless_transient(|| self.prepare(&mut writer, batches, now, producers))?;
         let changes = writer.transactions.as_mut().map(|open| apply(open, batches)).unwrap_or_default();
-        if let Err(error) = self.undoable(|| self.write(&mut writer, &active, batches, &changes.aborted)) {
+        if let Err(error) =
+            self.close_unless_transient(|| self.write(&mut writer, &active, batches, &changes.aborted))
+        {
             if error.is_transient() {
                 self.or_close(|| undo(&mut writer, &active, batches, &changes, &error))?;
             }

@@ -72,7 +72,7 @@ pub type Pace<'a> = dyn FnMut(u64) -> bool + 'a;
 #[derive(Debug)]
 pub struct Cleaning<'a> {
     log: &'a Log,
-    /// The segments when the cleaning began.
+    /// The segments when the cleaning began, without those that it has replaced.
     segments: Arc<Vec<Arc<Segment>>>,
     /// The truncations of the log until then.
     truncations: u64,
@@ -138,7 +138,11 @@ impl Cleaning<'_> {
 
     /// The next segments to be made one.
     pub fn next_group(&mut self) -> Option<Group> {
-        self.groups.pop_front()
+        let group = self.groups.pop_front()?;
+        // A segment in the list keeps its files open and its disk space in use.
+        let first = group.segments.first()?.base_offset;
+        Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= first);
+        Some(group)
     }
 
     /// Writes what stays of `group` and makes it durable.

@@ -49,12 +49,24 @@ impl Log {
             return Ok(());
         }
         let delay_ms = self.lock_to_change()?.config.file_delete_delay_ms;
+        self.remove_after(delay_ms, now)
+    }
+
+    /// [`Log::sweep`] without the delay, for a full disk.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn sweep_now(&self) -> Result<(), StorageError> {
+        self.check_open().and_then(|()| self.remove_after(i64::MIN, Timestamp(0)))
+    }
+
+    fn remove_after(&self, delay_ms: i64, now: Timestamp) -> Result<(), StorageError> {
         let is_due = |(_, since): &mut (PathBuf, Option<Timestamp>)| {
             now.ms_since(*since.get_or_insert(now)) >= delay_ms
         };
         let mut due: Vec<_> = self.lock_condemned().extract_if(.., is_due).collect();
         while let Some((path, _)) = due.last() {
-            if let Err(error) = self.undoable(|| remove_if_there(&*self.disk, path)) {
+            if let Err(error) = self.close_unless_transient(|| remove_if_there(&*self.disk, path)) {
                 self.lock_condemned().append(&mut due);
                 return Err(error);
             }
@@ -66,7 +78,7 @@ impl Log {
     /// Removes the files at once where nobody wants them to wait. The caller does not hold the lock of appends.
     pub(super) fn sweep_unless_delayed(&self) -> Result<(), StorageError> {
         let is_delayed = self.lock().config.file_delete_delay_ms > 0;
-        if is_delayed { Ok(()) } else { self.sweep(Timestamp(0)) }
+        if is_delayed { Ok(()) } else { self.sweep_now() }
     }
 
     fn lock_condemned(&self) -> MutexGuard<'_, Condemned> {

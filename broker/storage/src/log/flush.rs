@@ -8,12 +8,14 @@
 //! A recovery point promises more than records: the start after a crash trusts the indexes, epochs and producer
 //! snapshots below it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use milena_protocol::Offset;
 
 use super::{Log, epochs};
 use crate::error::{Context, StorageError};
+use crate::segment::Segment;
 
 impl Log {
     /// The records below are durable.
@@ -46,7 +48,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let _syncs = self.lock_syncs();
         self.check_open()?;
-        self.undoable(sync)
+        self.close_unless_transient(sync)
     }
 
     fn flush_alone(&self) -> Result<(), StorageError> {
@@ -64,16 +66,23 @@ impl Log {
         self.sync_names()?;
         self.durable_end.fetch_max(end.0, Ordering::AcqRel);
         if active.base_offset > indexed {
-            self.move_recovery_point(active.base_offset)?;
+            self.sync_snapshots_and_epochs()?;
+            self.recovery_point.fetch_max(active.base_offset.0, Ordering::AcqRel);
         }
         Ok(())
     }
 
-    fn move_recovery_point(&self, offset: Offset) -> Result<(), StorageError> {
+    fn sync_snapshots_and_epochs(&self) -> Result<(), StorageError> {
         self.sync_snapshots(self.recovery_point())?;
-        self.sync_epochs()?;
-        self.recovery_point.fetch_max(offset.0, Ordering::AcqRel);
-        Ok(())
+        self.sync_epochs()
+    }
+
+    /// Syncs a segment that ends at the recovery point, and the snapshot there. No flush visits them, recovery trusts the
+    /// segment, and retention relies on the snapshot.
+    pub(super) fn sync_finished(&self, segment: &Segment) -> Result<(), StorageError> {
+        segment.sync_with_indexes()?;
+        self.sync_snapshots(segment.end().offset)?;
+        self.disk.sync_dir(&self.folder).context("sync folder", &self.folder)
     }
 
     /// [`Log::flush`], and moves the recovery point to the end that the log had when this was called.
@@ -95,7 +104,13 @@ impl Log {
             active.offsets.sync_written()?;
             active.times.sync_written()?;
             active.aborted.sync()?;
-            self.move_recovery_point(end.offset)?;
+            self.sync_snapshots_and_epochs()?;
+            let _writer = self.lock();
+            if active.end() == end && !Arc::ptr_eq(&active, &self.active()) {
+                // The roll came after the flush, and left the segment to a flush that would now skip it.
+                self.sync_finished(&active)?;
+            }
+            self.recovery_point.fetch_max(end.offset.0, Ordering::AcqRel);
             active.set_checkpointed(end.position);
             Ok(())
         })
@@ -119,7 +134,7 @@ impl Log {
     }
 
     /// Writes everything that [`Log::close`] would, and syncs nothing. An owner of many logs then syncs the whole disk and
-    /// calls [`Log::finished`]. Nothing may be appended in between.
+    /// calls [`Log::mark_durable`]. Nothing may be appended in between.
     ///
     /// # Errors
     /// Disk errors.
@@ -141,7 +156,7 @@ impl Log {
     }
 
     /// Takes in that everything is durable: the disk was synced after [`Log::finish`].
-    pub fn finished(&self) {
+    pub fn mark_durable(&self) {
         let end = self.end_offset();
         for point in [&self.durable_end, &self.recovery_point] {
             point.store(end.0, Ordering::Release);

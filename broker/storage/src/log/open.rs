@@ -53,7 +53,8 @@ pub(super) fn open(
     let recovery_point =
         if opening.clean { end } else { opening.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
-    let was_recovered = !opening.clean || repair.is_some();
+    // With an indexer, the end was read from the files. It can be below the end at the shutdown.
+    let was_recovered = !opening.clean || indexer.is_some();
     let checks_aborts =
         was_recovered && (has_scanned_marker || unsynced.iter().any(|it| it.aborted.has_file()));
     let is_unused = start_offset == end;
@@ -114,7 +115,14 @@ fn may_lack_aborts(listing: &Listing, opening: &Opening) -> bool {
 }
 
 fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
-    log.repair_aborted_index(log.first_base_offset())?;
+    log.repair_aborted_index(log.first_base_offset()).map_err(|mut error| {
+        if let StorageError::Corrupt { reason, .. } = &mut error {
+            *reason = format!(
+                "{reason}; the aborted index cannot be rebuilt (delete {REBUILD_MARKER} to skip that)"
+            );
+        }
+        error
+    })?;
     log.segments.load().iter().try_for_each(|segment| segment.aborted.sync())?;
     log.sync_names()?;
     remove_if_there(&*log.disk, &log.folder.join(REBUILD_MARKER))

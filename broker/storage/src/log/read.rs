@@ -97,16 +97,22 @@ impl Log {
         from: Offset,
         to: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let mut found = Vec::new();
-        for segment in &segments[index_of(segments, from)..] {
-            match segment.aborted.collect(from, to, &mut found) {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(error @ StorageError::Corrupt { .. }) => return self.or_close(|| Err(error)),
-                Err(error) => return Err(error),
+        let collect = || {
+            let mut found = Vec::new();
+            for segment in &segments[index_of(segments, from)..] {
+                if !segment.aborted.collect(from, to, &mut found)? {
+                    break;
+                }
             }
+            Ok(found)
+        };
+        let found = collect();
+        if !matches!(found, Err(StorageError::Corrupt { .. })) {
+            return found;
         }
-        Ok(found)
+        // Without the lock, a concurrent truncation looks like damage.
+        let _writer = self.lock();
+        self.close_unless_transient(collect)
     }
 
     fn locate<'a>(

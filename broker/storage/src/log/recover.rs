@@ -5,7 +5,7 @@
 //!
 //! After a crash the log is read from the last index entry before the recovery point. Each batch must be whole, have a
 //! correct CRC and follow the one before. The log is truncated at the first damage, and the removed bytes move to side files
-//! ([`super::side_files`]). The indexes and epochs beyond the recovery point are rebuilt.
+//! ([`super::side_files`]). The indexes beyond the recovery point are rebuilt, and missing epochs are added.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -72,10 +72,14 @@ impl<'a> Recovery<'a> {
             if !self.must_check(listed, next) && self.trust(&segment, listed, next, listing)? {
                 continue;
             }
-            let damage =
-                self.check(&segment, next)?.or_else(|| self.damage_before(next, segment.end().offset));
+            let (from, damage) = self.check(&segment, next)?;
+            let damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
             if let Some(reason) = damage {
-                return self.truncate(&segment, later, reason);
+                self.truncate(&segment, later, reason)?;
+            }
+            self.store_indexes(&segment, from, next)?;
+            if self.repair.is_some() {
+                return Ok(());
             }
         }
         if self.segments.is_empty() {
@@ -156,29 +160,45 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Reads the part of the segment that may not be durable, and indexes it up to the first damage, which it returns.
-    fn check(&mut self, segment: &Segment, next: Option<Offset>) -> Result<Option<String>, StorageError> {
+    /// Reads the part of the segment that may not be durable, and indexes it up to the first damage. Returns the position at
+    /// which the reading began, and the damage.
+    fn check(
+        &mut self,
+        segment: &Segment,
+        next: Option<Offset>,
+    ) -> Result<(u32, Option<String>), StorageError> {
         let size = size_of(segment, segment.file_size()?)?;
         let (mut from, mut indexer) = self.last_indexed_batch(segment, size)?.unwrap_or_default();
-        let mut damage = self.scan(segment, from, &mut indexer)?;
+        let mut damage = self.scan(segment, from, next, &mut indexer)?;
         if from > 0 && segment.end().position == from {
             // The indexed batch is damaged, so the end offset is known only from the batches before it.
             clear_indexes(segment)?;
             (from, indexer) = (0, Indexer::default());
-            damage = self.scan(segment, from, &mut indexer)?;
+            damage = self.scan(segment, from, next, &mut indexer)?;
         }
         self.scanned_bytes += u64::from(segment.end().position - from);
         if next.is_some() || damage.is_some() {
             indexer.index_time(segment);
         }
         self.indexer = Some(indexer);
+        Ok((from, damage))
+    }
+
+    /// Writes the entries that a check found, so that the memory of recovery does not grow with the log.
+    fn store_indexes(&self, segment: &Segment, from: u32, next: Option<Offset>) -> Result<(), StorageError> {
         let is_rebuilt = from == 0 && segment.offsets.len() > 0;
         if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.opening.recovery_point {
             // The next recovery trusts the entries below the recovery point.
-            segment.offsets.sync()?;
-            segment.times.sync()?;
+            return segment.offsets.sync().and_then(|()| segment.times.sync());
         }
-        Ok(damage)
+        if next.is_none() {
+            return Ok(());
+        }
+        match segment.offsets.write().and_then(|()| segment.times.write()) {
+            // The next flush writes them.
+            Err(error) if error.is_full() => Ok(()),
+            written => written,
+        }
     }
 
     /// Indexes the batches from position `from` on and sets the end of the segment. Returns the damage that ends the scan.
@@ -186,6 +206,7 @@ impl<'a> Recovery<'a> {
         &mut self,
         segment: &Segment,
         from: u32,
+        next: Option<Offset>,
         indexer: &mut Indexer,
     ) -> Result<Option<String>, StorageError> {
         segment.set_checkpointed(from);
@@ -197,7 +218,7 @@ impl<'a> Recovery<'a> {
             let Checked { header, .. } = checked?;
             let next_position = end.position + crate::segment::batch_size(&header);
             let is_indexed = from > 0 && end.position == from;
-            if !is_indexed && !self.follows(segment, end.offset, &header, next_position)? {
+            if !is_indexed && !self.follows(segment, end.offset, &header, next_position, next)? {
                 return Ok(Some(format!(
                     "batch has the base offset {} after offset {}",
                     header.base_offset, end.offset
@@ -213,13 +234,14 @@ impl<'a> Recovery<'a> {
     }
 
     /// Whether the offsets of a batch can follow `end`. No CRC covers the base offset. If the batch leaves a gap and overlaps
-    /// the next one, its base offset is the damage and the next batch is not.
+    /// the next batch or segment, its base offset is the damage.
     fn follows(
         &self,
         segment: &Segment,
         end: Offset,
         header: &BatchHeader,
         next_position: u32,
+        next_segment: Option<Offset>,
     ) -> Result<bool, StorageError> {
         if header.base_offset < end
             || header.last_offset_delta < 0
@@ -230,8 +252,8 @@ impl<'a> Recovery<'a> {
         if header.base_offset == end || self.opening.one_unsynced_batch {
             return Ok(header.base_offset == end);
         }
-        let next = header_at(segment, next_position, u32::MAX)?;
-        Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next.base_offset)))
+        let next = header_at(segment, next_position, u32::MAX)?.map(|it| it.base_offset).or(next_segment);
+        Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next)))
     }
 
     /// The damage between a checked segment that ends at `end` and the one at `next`.

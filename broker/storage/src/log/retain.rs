@@ -35,7 +35,7 @@ impl Log {
         producers: &dyn ProducerState,
     ) -> Result<(), StorageError> {
         let mut writer = self.lock_to_change()?;
-        self.undoable(|| {
+        self.close_unless_transient(|| {
             let end = self.active().end();
             if end.position == 0 || self.count_expired(now, retention, high_watermark)? < self.segment_count()
             {
@@ -65,14 +65,14 @@ impl Log {
     ) -> Result<usize, StorageError> {
         let removed = {
             let mut writer = self.lock_to_change()?;
-            let count = self.undoable(|| self.count_expired(now, retention, high_watermark))?;
+            let count = self.close_unless_transient(|| self.count_expired(now, retention, high_watermark))?;
             self.unlist_first(&mut writer, count.min(self.segment_count() - 1))
         };
         // Large files take time to remove, and appends do not wait for that.
         self.remove(&removed).map(|()| removed.len())
     }
 
-    /// The number of segments that the size deletes, and of those after them that the age deletes.
+    /// The number of oldest segments that `retention` does not keep. As in Kafka, the size limit applies first.
     fn count_expired(
         &self,
         now: Timestamp,
@@ -136,6 +136,6 @@ impl Log {
         self.or_close(|| self.condemn(segments))?;
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         self.sweep_unless_delayed()?;
-        self.undoable(|| self.remove_snapshots(..self.first_base_offset()))
+        self.close_unless_transient(|| self.remove_snapshots(..self.first_base_offset()))
     }
 }

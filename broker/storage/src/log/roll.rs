@@ -26,7 +26,7 @@ impl Log {
         let mut writer = self.lock_to_change()?;
         let end = self.active().end();
         if end.position > 0 {
-            self.undoable(|| self.roll(&mut writer, end.offset, now, &()))?;
+            self.close_unless_transient(|| self.roll(&mut writer, end.offset, now, &()))?;
         }
         Ok(())
     }
@@ -84,12 +84,11 @@ impl Log {
         let active = self.active();
         writer.indexer(&active)?.index_time(&active);
         active.cut_excess()?;
-        if active.end().offset <= self.recovery_point() {
-            // No flush visits this segment again, and recovery trusts it as soon as it has a successor.
-            active.sync_with_indexes()?;
-        }
         if !self.has_snapshot_at(active.end().offset) {
             self.write_snapshot_at(active.end().offset, producers)?;
+        }
+        if active.end().offset <= self.recovery_point() {
+            self.sync_finished(&active)?;
         }
         let created = Segment::create(&*self.disk, &self.folder, base_offset, None).and_then(|segment| {
             if writer.config.preallocate {

@@ -21,7 +21,7 @@ impl Log {
     pub fn write_snapshot(&self, producers: &dyn ProducerState) -> Result<(), StorageError> {
         let _writer = self.lock_to_change()?;
         let end = self.end_offset();
-        self.undoable(|| self.write_snapshot_at(end, producers))
+        self.close_unless_transient(|| self.write_snapshot_at(end, producers))
     }
 
     /// Writes a snapshot, and removes the earlier ones that are not at the base of a segment.

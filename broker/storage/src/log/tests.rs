@@ -934,7 +934,7 @@ fn finished_logs_are_durable_after_one_sync_of_the_disk() {
     log.write_snapshot(&Vec::new()).unwrap();
     log.finish().unwrap();
     disk.sync_all(Path::new(FOLDER)).unwrap();
-    log.finished();
+    log.mark_durable();
     let recovery_point = Some(log.recovery_point());
     assert_eq!((recovery_point, log.durable_end()), (Some(log.end_offset()), log.end_offset()));
     let opened =

@@ -24,7 +24,7 @@ impl Log {
         }
         let segments = self.segments.load_full();
         match segments.iter().rfind(|segment| segment.base_offset < offset) {
-            Some(last) => self.undoable(|| Ok(last.end_before(offset)?.offset)),
+            Some(last) => self.close_unless_transient(|| Ok(last.end_before(offset)?.offset)),
             None => Ok(offset),
         }
     }
@@ -46,7 +46,7 @@ impl Log {
         let (kept, removed) =
             segments.split_at(segments.partition_point(|segment| segment.base_offset < offset));
         let last = &kept[kept.len() - 1];
-        let end = self.undoable(|| last.end_before(offset))?;
+        let end = self.close_unless_transient(|| last.end_before(offset))?;
         self.or_close(|| {
             self.begin_truncation(&mut writer, end.offset);
             self.remove_snapshots(end.offset + 1..)?;

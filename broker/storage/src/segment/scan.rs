@@ -44,10 +44,13 @@ impl<'a> HeaderWalk<'a> {
             self.chunk_start = self.position;
         }
         let at = (self.position - self.chunk_start) as usize;
-        let bytes = &self.chunk[at..];
-        if legacy::is_legacy(bytes) { legacy::parse_header(bytes) } else { BatchHeader::parse(bytes) }
+        parse_header(&self.chunk[at..])
             .map_err(|error| StorageError::corrupt(&self.segment.path, self.position.into(), error))
     }
+}
+
+fn parse_header(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
+    if legacy::is_legacy(bytes) { legacy::parse_header(bytes) } else { BatchHeader::parse(bytes) }
 }
 
 impl Iterator for HeaderWalk<'_> {
@@ -122,7 +125,11 @@ impl<'a> BatchCheck<'a> {
                     }
                     // A damaged length must not reserve memory for the rest of the file.
                     let size = (needed as u64).max(CHECK_BYTES as u64).min(left);
-                    if needed as u64 > left || !self.read(usize::try_from(size).unwrap_or(usize::MAX))? {
+                    // A legacy entry can be shorter than the header of a batch.
+                    let knows_format = self.chunk.len() as u64 >= left.min(BATCH_HEADER_BYTES as u64);
+                    if knows_format && needed as u64 > left
+                        || !self.read(usize::try_from(size).unwrap_or(usize::MAX))?
+                    {
                         return Ok(Some(Err(BatchError::Truncated { needed, available: self.chunk.len() })));
                     }
                 }
@@ -157,22 +164,21 @@ impl Iterator for BatchCheck<'_> {
 /// The position of the first whole batch at or after `from`, wherever it begins.
 pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u64>, StorageError> {
     let size = segment.file_size()?;
-    let mut start = from;
-    while start + BATCH_HEADER_BYTES as u64 <= size {
-        let length = usize::try_from(size - start).unwrap_or(usize::MAX).min(CHECK_BYTES);
-        let mut chunk = vec![0; length];
+    for start in (from..size).step_by(CHECK_BYTES) {
+        // The chunks overlap by one header.
+        let mut chunk =
+            vec![
+                0;
+                usize::try_from(size - start).unwrap_or(usize::MAX).min(CHECK_BYTES + BATCH_HEADER_BYTES)
+            ];
         let read = segment.read_at(&mut chunk, start)?;
-        chunk.truncate(read);
-        for (at, window) in chunk.windows(BATCH_HEADER_BYTES).enumerate() {
+        for at in 0..read.min(CHECK_BYTES) {
             let position = start + at as u64;
             let fits = |header: BatchHeader| position + u64::from(batch_size(&header)) <= size;
-            if BatchHeader::parse(window).is_ok_and(fits) && is_whole(segment, position)? {
+            if parse_header(&chunk[at..read]).is_ok_and(fits) && is_whole(segment, position)? {
                 return Ok(Some(position));
             }
         }
-        // Less than a header was read: the file is shorter than it was a moment ago.
-        let Some(scanned) = (read + 1).checked_sub(BATCH_HEADER_BYTES).filter(|n| *n > 0) else { break };
-        start += scanned as u64;
     }
     Ok(None)
 }

@@ -230,3 +230,38 @@ fn damaged_or_missing_entry_is_an_error_and_not_a_commit() {
     assert!(matches!(lookup(), Err(StorageError::Corrupt { position: ENTRY_BYTES, .. })));
     assert!(log.is_closed());
 }
+
+#[test]
+fn entries_beyond_the_end_of_a_shortened_log_do_not_hide_later_commits() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 1);
+    let opening = stop(&log);
+    disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(0).unwrap();
+    assert_eq!(all(&mk_large_log(&disk, opening)), []);
+}
+
+#[test]
+fn index_that_became_shorter_closes_the_log() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 2);
+    disk.open(&segment_file(0, "txnindex"), Open::Existing).unwrap().set_len(ENTRY_BYTES).unwrap();
+    assert!(matches!(log.aborted_transactions(Offset(0), Offset(4)), Err(StorageError::Corrupt { .. })));
+    assert!(log.is_closed());
+}
+
+#[test]
+fn rebuild_that_meets_damage_names_the_way_to_skip_it() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    let aborted = transact(&log, 2);
+    let opening = stop(&log);
+    overwrite(&disk, &segment_file(0, "log"), data(0).size_bytes() as u64 + 65, b"?");
+    let rebuilding = Opening { rebuilds_aborted_index: true, ..opening };
+    let error =
+        Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), rebuilding).unwrap_err();
+    assert!(error.to_string().contains(REBUILD_MARKER), "{error}");
+    disk.remove_file(&std::path::Path::new(FOLDER).join(REBUILD_MARKER)).unwrap();
+    assert_eq!(all(&mk_large_log(&disk, opening)), aborted);
+}

@@ -94,6 +94,13 @@ fn damaged_base_offset_is_the_damage_and_not_the_batch_after_it() {
 }
 
 #[test]
+fn damaged_base_offset_of_the_last_batch_of_a_segment_does_not_move_the_log_end_up() {
+    let disk = mk_disk(20);
+    overwrite(&disk, &segment_file(0, "log"), 5 * BATCH_BYTES, &261_i64.to_be_bytes());
+    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(5));
+}
+
+#[test]
 fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() {
     let disk = MemDisk::new();
     let (log, batch) = (open(&disk, Opening::default()), mk_plain(1));
@@ -148,6 +155,34 @@ fn messages_of_the_formats_0_and_1_are_kept_and_read() {
     assert_eq!(log.read(Offset(1), limits).unwrap().into_bytes().unwrap(), tail);
     overwrite(&disk, &path, BATCH_BYTES + 26, b"?");
     assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(1), "a wrong CRC is damage");
+}
+
+#[test]
+fn legacy_message_that_is_shorter_than_a_batch_header_is_no_damage() {
+    for magic in [0, 1] {
+        let disk = MemDisk::new();
+        disk.create_dir_all(FOLDER.as_ref()).unwrap();
+        overwrite(&disk, &segment_file(0, "log"), 0, &legacy_entry(0, magic));
+        overwrite(&disk, &segment_file(1, "log"), 0, mk_plain(1).stamped(Offset(1), LeaderEpoch(0)).bytes());
+        let log = open(&disk, Opening::default());
+        assert_eq!((log.end_offset(), log.repair()), (Offset(2), None));
+    }
+}
+
+#[test]
+fn full_disk_does_not_give_up_a_legacy_message() {
+    let disk = mk_disk(1);
+    overwrite(&disk, &segment_file(0, "log"), 90, b"?");
+    overwrite(&disk, &segment_file(0, "log"), BATCH_BYTES, &legacy_entry(1, 1));
+    disk.refuse(Call::Write, Some(NO_SPACE));
+    assert!(try_open(&disk).is_err_and(|error| error.is_full()));
+}
+
+#[test]
+fn recovery_writes_the_indexes_of_each_finished_segment() {
+    let disk = mk_disk(20);
+    open(&disk, Opening::default());
+    assert!(disk.read(&segment_file(12, "timeindex")).is_ok_and(|bytes| !bytes.is_empty()));
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Which segments retention deletes.
 
 use milena_protocol::{Offset, Timestamp};
-use milena_storage::{Call, Log, MemDisk, Opening, Retention};
+use milena_storage::{Call, Disk, Log, LogConfig, MemDisk, Opening, Retention, Survival};
 
-use crate::support::{append, files, mk_plain, open};
+use crate::support::{append, files, mk_config, mk_plain, open, segment_file};
 
 const NOW: Timestamp = Timestamp(1_000);
 const SEGMENT_BYTES: u64 = 600;
@@ -74,4 +74,26 @@ fn snapshots_go_with_their_segments() {
     assert_eq!(files(&disk, ".snapshot").len(), 2);
     log.truncate_to(Offset(15)).unwrap();
     assert_eq!(log.replay(&mut ()).unwrap(), Offset(12));
+}
+
+#[test]
+fn snapshot_of_a_roll_at_the_recovery_point_survives_a_power_loss() {
+    let disk = MemDisk::new();
+    let log = mk_log(&disk, &[1]);
+    log.checkpoint().unwrap();
+    assert_eq!(start_after(&log, Retention { age_ms_max: Some(1), bytes_max: None }, 6), 6);
+    let (path, after) = (segment_file(6, "snapshot"), disk.crash(Survival::None));
+    assert_eq!(after.read(&path).unwrap(), disk.read(&path).unwrap());
+}
+
+#[test]
+fn sweep_for_a_full_disk_does_not_wait_for_the_delay() {
+    let disk = MemDisk::new();
+    let log = mk_log(&disk, &[1, 900]);
+    log.set_config(LogConfig { file_delete_delay_ms: 60_000, ..mk_config() });
+    start_after(&log, Retention { age_ms_max: Some(100), bytes_max: None }, 12);
+    log.sweep(NOW).unwrap();
+    assert!(!files(&disk, ".deleted").is_empty());
+    log.sweep_now().unwrap();
+    assert!(files(&disk, ".deleted").is_empty());
 }

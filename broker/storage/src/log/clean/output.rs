@@ -35,7 +35,7 @@ impl Log {
     /// Disk errors. The change is undone or the log is closed.
     pub fn begin_cleaned(&self, group: &Group) -> Result<Cleaned, StorageError> {
         let index_interval_bytes = self.lock_to_change()?.config.index_interval_bytes;
-        let created = self.undoable(|| {
+        let created = self.close_unless_transient(|| {
             let segment = Segment::create(&*self.disk, &self.folder, group.base_offset(), Some(CLEANED))?;
             if group.segments.iter().any(|segment| segment.aborted.len() > 0) {
                 segment.aborted.create(&*self.disk)?;
