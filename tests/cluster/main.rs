@@ -9,6 +9,7 @@ mod dirs;
 mod failing;
 mod leaders;
 mod life;
+mod limits;
 mod logins;
 mod members;
 mod mixed;
