@@ -108,8 +108,7 @@ impl Fetching {
             let turn = async {
                 let link = links.dial(self.leader).await?;
                 tracing::debug!(leader = self.leader.0, "connected to a leader");
-                pause = PAUSE_MIN;
-                self.fetch_over(&link, links, partitions).await
+                self.fetch_over(&link, links, partitions, &mut pause).await
             };
             let Some(ended) = stop.run_until_cancelled(turn).await else { return };
             self.state().fetcher.on_lost();
@@ -124,12 +123,14 @@ impl Fetching {
         }
     }
 
-    /// Fetches over one connection, until it fails or is given up.
+    /// Fetches over one connection, until it fails or is given up. Only a response resets the reconnect `pause`: a leader
+    /// can accept connections and still fail every fetch.
     async fn fetch_over(
         &self,
         link: &Link,
         links: &Links,
         partitions: &Partitions,
+        pause: &mut Duration,
     ) -> Result<(), ClientError> {
         let wait_max = Duration::from_millis(u64::try_from(self.settings.wait_ms_max).unwrap_or(0));
         let opened = Instant::now();
@@ -144,6 +145,7 @@ impl Fetching {
                 response = link.fetch(&request) => response?,
                 () = self.is_interrupted(opened + wait_max) => return Ok(()),
             };
+            *pause = PAUSE_MIN;
             self.take_in(response, partitions);
         }
         Ok(())

@@ -28,8 +28,9 @@ const EARLIEST: i64 = -2;
 const FETCH_VERSION_MIN: i16 = 13;
 /// Longest wait for a name, a connection and its versions together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// What an answer may hold beside its records.
-const OVERHEAD_BYTES: usize = 64 << 20;
+/// The largest frame of the protocol. A leader sends the first batch whole, whatever size was requested (KIP-74), and
+/// the log can hold batches above the current `max.message.bytes`. The buffer grows only with the bytes that arrive.
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// The leader did not tell where a partition begins or ends.
 const UNTOLD: ErrorCode = ErrorCode::UnknownServerError;
 
@@ -61,17 +62,13 @@ impl Links {
         (quorum, lifecycle, suspects): (QuorumHandle, Arc<Lifecycle>, Arc<Suspects>),
     ) -> Self {
         let (node_id, properties) = (config.node_id, &config.properties);
-        let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
         let timeout_ms = u64::try_from(properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS)).unwrap_or(0);
-        let records = bytes(properties.int(&server::REPLICA_FETCH_RESPONSE_MAX_BYTES))
-            .max(bytes(properties.int(&server::REPLICA_FETCH_MAX_BYTES)));
         let options = Options {
             client_id: format!("broker-{node_id}-fetcher").into(),
             connect_timeout: CONNECT_TIMEOUT,
             request_timeout: Duration::from_millis(timeout_ms),
             in_flight_max: 2,
-            // One batch is sent even if it is larger than asked for.
-            response_bytes_max: records + OVERHEAD_BYTES,
+            response_bytes_max: RESPONSE_BYTES_MAX,
             receive_buffer_bytes: net::replica_receive_buffer_bytes(properties),
             ..Options::default()
         };
