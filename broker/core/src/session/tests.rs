@@ -322,6 +322,29 @@ fn partitions_are_bounded() {
 }
 
 #[test]
+fn sessions_are_evicted_at_the_partition_limit() {
+    let (mut broker, quarter) = (Broker::new(10), i32::try_from(PARTITIONS_MAX / 4).unwrap());
+    assert_eq!([(); 4].map(|()| broker.open(false, quarter)), [1, 2, 3, 4]);
+    assert_ne!(broker.open(true, 1), 0, "a follower replaces an active consumer");
+    assert_eq!(broker.sessions.len(), 4);
+    broker.now.0 += EVICTION_MS + 1;
+    assert_ne!(broker.open(false, quarter), 0, "a consumer replaces unused sessions");
+    assert_eq!(broker.sessions.len(), 4, "and only as many as necessary");
+}
+
+#[test]
+fn abandoned_sessions_expire_in_a_cache_that_is_not_full() {
+    let mut broker = Broker::new(10);
+    let (abandoned, active) = (broker.open(false, 3), broker.open(false, 1));
+    for epoch in 1..=60 {
+        broker.now.0 += 60_000;
+        broker.go_on(active, epoch, &[mk_outcome(0, HW)]);
+    }
+    assert_eq!(broker.sessions.partitions(), 1);
+    assert_eq!(broker.begin(mk_request(abandoned, 1, &[])), Err(ErrorCode::FetchSessionIdNotFound));
+}
+
+#[test]
 fn ids_are_positive_and_free() {
     for (random, id) in [(0, 1), (1, 1), (2, 1), (7, 3), (u32::MAX, i32::MAX)] {
         let mut sessions = Sessions::new(10);
