@@ -18,7 +18,8 @@
 //!
 //! A full cache makes room by dropping, in this order: a session unused for [`EVICTION_MS`]; for a follower, the
 //! smallest of a consumer, or else the smallest old one of a follower if that is smaller; for a consumer, the smallest old
-//! one of a consumer if that is smaller. Old means that it lived longer than [`EVICTION_MS`] when last used.
+//! one of a consumer if that is smaller. Old means that it lived longer than [`EVICTION_MS`] when last used. The cache is
+//! full when it has no free slot or holds [`PARTITIONS_MAX`] partitions. A session unused for ten minutes always expires.
 //!
 //! Differs from Kafka's `FetchSessionCache`: one cache instead of eight shards, so that few slots serve as many
 //! sessions; [`PARTITIONS_MAX`] bounds memory, which Kafka leaves open. A high watermark is told again to a reader that
@@ -39,7 +40,7 @@ use cache::Cache;
 pub use cache::EVICTION_MS;
 use partitions::CachedPartitions;
 
-/// Partitions that all sessions together may hold. A session that would exceed it is not made, or closed.
+/// Partitions that all sessions together may hold. A new session evicts others to fit; one that grows beyond it is closed.
 pub const PARTITIONS_MAX: usize = 1_000_000;
 /// Longer names are no topic's, and are not remembered.
 const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -163,6 +164,7 @@ impl Sessions {
         name_of: impl Fn(TopicId) -> Option<ByteString>,
     ) -> Result<Turn, ErrorCode> {
         let SessionRequest { session_id, epoch, uses_topic_ids, is_follower, .. } = request;
+        self.cache.expire_one(now);
         if matches!(epoch, EPOCH_INITIAL | EPOCH_FINAL) {
             self.cache.remove(session_id);
             let kind = match epoch {

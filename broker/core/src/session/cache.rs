@@ -8,6 +8,9 @@ use super::{PARTITIONS_MAX, Session};
 
 /// A session that is unused for longer may be dropped for any other; one that lived longer may be dropped for a larger.
 pub const EVICTION_MS: i64 = 120_000;
+/// A session that is unused for longer is removed even if the cache has room. Equals the default of
+/// `connections.max.idle.ms`.
+const IDLE_MS_MAX: i64 = 600_000;
 
 /// How readily a session is given up, least worth first: consumers before followers, small before large.
 type Worth = (bool, usize, i32);
@@ -63,28 +66,30 @@ impl Cache {
         self.entries.get_mut(&id).map(|entry| &mut entry.session)
     }
 
-    /// Whether a session of `size` partitions may come in, perhaps for another that is dropped.
+    /// Evicts sessions until there is a free slot and room for `size` partitions. Returns false, and evicts nothing, if
+    /// that is not possible.
     pub(super) fn make_room(&mut self, now: Timestamp, is_follower: bool, size: usize) -> bool {
-        if self.partitions.saturating_add(size) > PARTITIONS_MAX {
-            return false;
+        let unused = self.by_last_use.iter().take_while(|(used, _)| is_past(*used, now)).map(|(_, id)| *id);
+        let evictable = if is_follower { &self.evictable_by_followers } else { &self.evictable_by_all };
+        let lesser = evictable.iter().take_while(|worth| **worth <= (is_follower, size, 0));
+        let mut candidates = unused.chain(lesser.map(|worth| worth.2));
+        let (mut evicted, mut partitions) = (BTreeSet::new(), self.partitions.saturating_add(size));
+        while self.entries.len() - evicted.len() >= self.slots || partitions > PARTITIONS_MAX {
+            let Some(id) = candidates.next() else { return false };
+            if evicted.insert(id) {
+                partitions -= self.entries[&id].size;
+            }
         }
-        self.entries.len() < self.slots || self.evict(now, is_follower, size)
+        evicted.into_iter().for_each(|id| self.remove(id));
+        true
     }
 
-    fn evict(&mut self, now: Timestamp, is_follower: bool, size: usize) -> bool {
-        let Some(&(last_used, oldest)) = self.by_last_use.first() else { return false };
-        if is_past(last_used, now) {
-            self.remove(oldest);
-            return true;
-        }
-        let evictable =
-            if is_follower { &self.evictable_by_followers } else { &self.evictable_by_all }.first().copied();
-        match evictable {
-            Some(worth) if worth <= (is_follower, size, 0) => {
-                self.remove(worth.2);
-                true
-            }
-            _ => false,
+    /// Removes at most one idle session, so that a single request does not pay for all of them.
+    pub(super) fn expire_one(&mut self, now: Timestamp) {
+        if let Some(&(last_used, id)) = self.by_last_use.first()
+            && now.ms_since(last_used) > IDLE_MS_MAX
+        {
+            self.remove(id);
         }
     }
 
