@@ -153,6 +153,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn idle_connections_are_closed_and_do_not_block_probes() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        use tokio::net::TcpStream;
+
+        let socket = listen("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let pages =
+            Pages { metrics: Metrics::new(std::iter::empty()), ends: Arc::default(), broker: Arc::default() };
+        tokio::spawn(serve(socket, pages, CancellationToken::new()));
+        let mut idle = Vec::new();
+        for _ in 0..100 {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+        let checks = async {
+            let mut probe = TcpStream::connect(address).await.unwrap();
+            probe
+                .write_all(b"GET /readyz HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n")
+                .await
+                .unwrap();
+            let mut response = String::new();
+            probe.read_to_string(&mut response).await.unwrap();
+            assert!(response.ends_with("recovering\n"), "{response}");
+            assert_eq!(idle[0].read(&mut [0; 1]).await.unwrap(), 0);
+        };
+        let deadline = std::time::Duration::from_secs(20);
+        tokio::time::timeout(deadline, checks).await.expect("the oldest connection is closed");
+    }
+
+    #[tokio::test]
     async fn livez_names_background_work_that_panicked() {
         let swept = task::keep("sweeper", async { panic!("too much dust") });
         assert!(swept.await.expect_err("it panicked").is_panic());
