@@ -8,6 +8,7 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
 use crate::metrics::{Family, Metrics, Page, family};
@@ -26,6 +27,9 @@ mod state;
 pub(crate) use ends::Ends;
 use groups::Groups;
 
+/// Scrapes that run at the same time; others wait. Each uses a blocking thread, also after its client has disconnected.
+const SCRAPES_MAX: usize = 4;
+
 const SYNC_TIME: Family = family(
     "milena_fsync_time_seconds",
     "Making files and folders durable: logs, the metadata log, checkpoints, snapshots",
@@ -39,12 +43,15 @@ pub(crate) async fn render(
     broker: Option<Arc<Broker>>,
     dialect: Dialect,
 ) -> anyhow::Result<String> {
+    static SCRAPES: Semaphore = Semaphore::const_new(SCRAPES_MAX);
+    let permit = SCRAPES.acquire().await?;
     let groups = match &broker {
         Some(broker) if dialect != Dialect::Certificates => Groups::of(broker, ends).await,
         _ => Groups::default(),
     };
     let scrape = Scrape { metrics, broker, groups, dialect };
     task::spawn_blocking(move || {
+        let _permit = permit;
         let mut registry = Registry::default();
         registry.register_collector(Box::new(scrape));
         let mut text = String::new();

@@ -3,10 +3,14 @@
 //! `/livez` says that the process turns its event loop and that no task it needs has panicked. It never depends on the
 //! quorum: restarting a broker does not mend its peers. `/readyz` says that the logs are recovered and this broker is
 //! registered and unfenced; of a process that is only a controller, that it knows a leader of the quorum.
+//!
+//! Connections have the same time-outs as those of the console.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv6Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::Router;
@@ -16,6 +20,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
@@ -27,6 +32,10 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 
 /// The port of the pages where nobody asked for another one.
 const PORT: u16 = 9644;
+/// Open connections. A further one closes the oldest: if it had to wait, idle peers could make a liveness probe fail.
+const CONNECTIONS_MAX: usize = 32;
+/// Pause after a failed accept, for example when the process has no free file descriptor.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Where the pages are served.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,11 +108,25 @@ pub(crate) async fn serve(socket: TcpListener, pages: Pages, stop: CancellationT
         .route("/metrics/kafka-exporter", get(async |pages| metrics(pages, Dialect::KafkaExporter).await))
         .route("/metrics/certificates", get(async |pages| metrics(pages, Dialect::Certificates).await))
         .with_state(pages);
-    let served =
-        axum::serve(socket, router).with_graceful_shutdown(async move { stop.cancelled().await }).await;
-    if let Err(error) = served {
-        tracing::error!(%error, "http listener failed");
+    let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
+    while let Some(accepted) = stop.run_until_cancelled(socket.accept()).await {
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "accept failed on the metrics port");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            }
+        };
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+        }
+        connections.push_back(task::spawn(milena_console::serve_connection(stream, peer, router.clone())));
     }
+    connections.iter().for_each(JoinHandle::abort);
 }
 
 async fn live() -> Response {
@@ -177,7 +200,7 @@ mod tests {
             assert!(response.ends_with("recovering\n"), "{response}");
             assert_eq!(idle[0].read(&mut [0; 1]).await.unwrap(), 0);
         };
-        let deadline = std::time::Duration::from_secs(20);
+        let deadline = Duration::from_secs(20);
         tokio::time::timeout(deadline, checks).await.expect("the oldest connection is closed");
     }
 

@@ -51,6 +51,7 @@ mod visitor;
 
 pub use decode::Registry;
 use route::{change, file, page};
+pub use server::serve_connection;
 pub use view::{Rights, Sample, View};
 
 /// The client id of the console's requests, for quotas and the audit log.

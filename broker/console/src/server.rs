@@ -33,13 +33,15 @@ pub(crate) async fn accept(socket: TcpListener, routes: impl Fn() -> Router) {
         };
         let router = router.get_or_insert_with(&routes).clone();
         tokio::spawn(async move {
-            serve(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), router).await;
+            serve_connection(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), router).await;
             drop(place);
         });
     }
 }
 
-async fn serve(stream: TcpStream, peer: SocketAddr, router: Router) {
+/// Serves one HTTP/1 connection, with limits on its lifetime and on the size and arrival time of request headers.
+/// Handlers find `peer` in the extensions of each request.
+pub async fn serve_connection(stream: TcpStream, peer: SocketAddr, router: Router) {
     stream.set_nodelay(true).ok();
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request| {
