@@ -1,8 +1,10 @@
 //! One large or slow request between brokers must not stop other work.
 
+use milena_protocol::messages::FindCoordinatorRequest;
 use milena_protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
+use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
 use crate::PATIENCE;
@@ -47,4 +49,47 @@ fn follower_replicates_a_batch_far_above_its_fetch_size() {
     cluster.node(2).append(("large", 0), &["x".repeat(80_000_000)]).ok();
     await_log_end(&cluster, 2, "large", 2);
     await_log_end(&cluster, 3, "large", 2);
+}
+
+/// Returns the coordinator of a transactional id, and a new producer for it.
+fn init_producer(cluster: &TestCluster, id: &'static str) -> (i32, Producer) {
+    let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
+    eventually("a transactional producer", PATIENCE, || {
+        let found = cluster.node(2).ask(3, &find).ok().filter(|found| found.error_code == 0)?;
+        let response = cluster.node(found.node_id).ask(4, &transactional::init(id, 600_000)).ok()?;
+        let producer: Producer = (response.producer_id.into(), response.producer_epoch.into());
+        (response.error_code == 0).then_some((found.node_id, producer))
+    })
+}
+
+/// Writes the first record of a transaction to the topic that has the same name as its transactional id.
+fn begin_transaction(cluster: &TestCluster, leader: i32, id: &'static str, producer: Producer) {
+    eventually("the first record of a transaction", PATIENCE, || {
+        let response = cluster.node(leader).ask(12, &transactional::produce(id, id, producer, 0)).ok()?;
+        (response.responses[0].partition_responses[0].error_code == 0).then_some(())
+    });
+}
+
+/// The marker of transaction `a` and the verification of transaction `b` go from the same broker to the same broker.
+#[test]
+fn transaction_begins_while_a_marker_waits_for_replication() {
+    let settings = [
+        ("transaction.state.log.num.partitions", "3"),
+        ("transaction.state.log.replication.factor", "1"),
+        ("request.timeout.ms", "600000"),
+    ];
+    let cluster = start(3, &settings);
+    let (sender, producer_a) = init_producer(&cluster, "a");
+    let (receiver, producer_b) = init_producer(&cluster, "b");
+    assert_ne!(sender, receiver, "each broker leads one partition of the transaction log");
+    let follower = (2..=4).find(|id| ![sender, receiver].contains(id)).unwrap();
+    create_topic(&cluster, "a", &[receiver, follower]);
+    create_topic(&cluster, "b", &[sender]);
+    begin_transaction(&cluster, receiver, "a", producer_a);
+    cluster.node(follower).process().unwrap().signal("STOP");
+    let ended = cluster.node(sender).ask(5, &transactional::end("a", producer_a, true)).unwrap();
+    assert_eq!(ended.error_code, 0);
+    await_log_end(&cluster, receiver, "a", 2);
+    begin_transaction(&cluster, sender, "b", producer_b);
+    cluster.node(follower).process().unwrap().signal("CONT");
 }
