@@ -72,6 +72,8 @@ pub(crate) struct Broker {
     pub(crate) forwarding: ControllerChannel,
     /// The way to other brokers.
     pub(crate) channel: BrokerChannel,
+    /// Separate connections for transaction markers. Their responses wait for replication and would delay all later ones.
+    pub(crate) marker_channel: BrokerChannel,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) prober: Prober,
     pub(crate) suspects: Arc<Suspects>,
@@ -111,6 +113,9 @@ impl Broker {
                 applied: quorum.applied_ends(),
                 partitions: hosted,
             };
+            let connect =
+                || BrokerChannel::new(Own::broker(broker.clone(), &config), quorum.clone(), &config);
+            let (channel, marker_channel) = (connect(), connect());
             Self {
                 forwarding: controller.lane(),
                 controller,
@@ -129,7 +134,8 @@ impl Broker {
                     &config.properties,
                     carry_out(broker.clone()),
                 ),
-                channel: BrokerChannel::new(Own::broker(broker.clone(), &config), quorum.clone(), &config),
+                channel,
+                marker_channel,
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
                 prober: Prober::new(),
                 suspects: Arc::default(),

@@ -1,7 +1,8 @@
 //! The way to other brokers: what coordinators and leaders ask of each other goes through here.
 //!
-//! Each broker has one connection, to the listener that brokers use among themselves. This broker's own handlers are called
-//! without one. Nothing is sent again: callers decide what a lost answer means.
+//! A channel has one connection to each broker's inter-broker listener. Responses arrive in order, so requests that can wait
+//! for long need their own channel. Requests to this broker call its handlers directly. A channel never retries: callers
+//! decide what a lost response means.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

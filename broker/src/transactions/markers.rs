@@ -65,7 +65,7 @@ async fn attempt(
 ) -> Result<BTreeSet<TopicPartition>, Fenced> {
     let (leaders, mut left) = by_leader(&broker.image(), &markers.partitions, forgets_missing);
     let asked = leaders.into_iter().map(|(leader, partitions)| async move {
-        let answer = broker.channel.send(leader, &request(markers, &partitions)).await;
+        let answer = broker.marker_channel.send(leader, &request(markers, &partitions)).await;
         (leader, partitions, answer)
     });
     for (leader, partitions, answer) in futures::future::join_all(asked).await {
