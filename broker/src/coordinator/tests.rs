@@ -23,6 +23,7 @@ use super::*;
 use crate::partition::tests::{lead, mk_partition};
 
 mod leadership;
+mod limits;
 
 /// A log in memory.
 #[derive(Clone, Default)]
@@ -34,6 +35,10 @@ struct Inner {
     refusal: Mutex<Option<ErrorCode>>,
     /// As many batches are taken before one is refused.
     refuses_after: Mutex<usize>,
+    /// Number of appends that failed with `refusal`.
+    refusals: watch::Sender<usize>,
+    /// The topic's `max.message.bytes`.
+    batch_bytes_max: Mutex<Option<usize>>,
     /// Commits wait while this is true.
     holds: watch::Sender<bool>,
     high_watermark: watch::Sender<Offset>,
@@ -60,7 +65,11 @@ impl Journal for Memory {
     fn append(&self, batch: &RecordBatch, _origin: AppendOrigin) -> Result<Offset, ErrorCode> {
         if let Some(code) = *self.0.refusal.lock().unwrap() {
             let mut left = self.0.refuses_after.lock().unwrap();
+            self.0.refusals.send_modify(|count| *count += usize::from(*left == 0));
             *left = left.checked_sub(1).ok_or(code)?;
+        }
+        if self.0.batch_bytes_max.lock().unwrap().is_some_and(|max| batch.size_bytes() > max) {
+            return Err(ErrorCode::MessageTooLarge);
         }
         let batch = batch.stamped(self.end(), LeaderEpoch(0));
         self.0.batches.lock().unwrap().push(batch);

@@ -278,3 +278,18 @@ fn ids_that_nobody_uses_are_forgotten_and_open_ones_never() {
     }
     assert_eq!(shell.add(first, 0, NEW), Err(ErrorCode::InvalidProducerIdMapping));
 }
+
+#[test]
+fn expiry_pauses_when_the_log_rejects_its_tombstones() {
+    let mut shell = Shell::new();
+    shell.init(None, NEW).unwrap();
+    let unused = shell.machine.ids["t"].clone();
+    for number in 0..EXPIRED_PER_STEP_MAX {
+        shell.machine.ids.insert(format!("id-{number}").into(), unused.clone());
+    }
+    let now = NOW.plus_ms(TransactionSettings::default().id_expiration_ms);
+    // No outcome is replayed. The first step looks for timed-out transactions.
+    let steps = [(); 2].map(|()| shell.machine.on_deadline(now).records.len());
+    assert_eq!(steps, [0, EXPIRED_PER_STEP_MAX]);
+    assert!(shell.machine.next_deadline() > Some(now));
+}

@@ -1,5 +1,7 @@
 //! OffsetCommit, OffsetFetch, and what administrators do.
 
+use milena_protocol::messages::metadata_records::TopicRecord;
+
 use super::*;
 
 fn result(world: &mut World, request: Request) -> Result<ErrorCode, ErrorCode> {
@@ -340,4 +342,33 @@ fn group_that_is_deleted_gets_no_offsets_from_open_transactions() {
     world.ask(Request::Delete(vec![GROUP.into()]));
     world.ask(end(1, true));
     assert_eq!(committed(&mut world), None);
+}
+
+/// The tombstones are missing if the log rejects them, or if the coordinator moves while the topic is deleted.
+#[test]
+fn recreated_topic_inherits_no_offsets_without_tombstones() {
+    let mut world = World::new();
+    world.ask(commit(caller(&ByteString::new(), -1), 5));
+    let mut image = MetadataImage::default();
+    let recreated = TopicRecord { name: "truck_gps".into(), topic_id: Uuid::from_u128(8) };
+    image.replay(Offset(0), &recreated.into()).unwrap();
+    world.coordinator.set_image(Arc::new(image));
+    assert_eq!(fetch(&mut world), Vec::new());
+    let topics = Some(vec![("truck_gps".into(), TopicId::ZERO, vec![PartitionIndex(0)])]);
+    let by_name = FetchOffsets { caller: None, group: GROUP.into(), topics, requires_stable: false };
+    let Reply::Fetch(Ok(found)) = world.ask(Request::Fetch(by_name)) else { panic!("offsets") };
+    assert_eq!(found[0].partitions[0].offset, Offset::NONE);
+}
+
+#[test]
+fn late_cleanup_of_a_deleted_topic_keeps_pending_offsets_of_the_recreated_topic() {
+    let mut world = World::new();
+    let deleted = TopicId(Uuid::from_u128(6));
+    let Request::Commit(mut old) = commit(caller(&ByteString::new(), -1), 5) else { panic!("a commit") };
+    old.topics[0].id = deleted;
+    world.ask(Request::Commit(old));
+    world.ask(part(1, 10));
+    world.ask(Request::TopicsDeleted(vec![("truck_gps".into(), deleted)]));
+    world.ask(end(1, true));
+    assert_eq!(committed(&mut world), Some(10));
 }
