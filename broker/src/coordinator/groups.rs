@@ -64,6 +64,15 @@ impl Kind for Coordinator {
         in_batches(records.iter().map(GroupRecord::encode), now, compression)
     }
 
+    /// Offsets are independent of each other. The records that change the state of one group are not.
+    fn may_split(first: &GroupRecord, second: &GroupRecord) -> bool {
+        match (first, second) {
+            (GroupRecord::Pending { .. }, _) => false,
+            (GroupRecord::Offset { .. }, _) | (_, GroupRecord::Offset { .. }) => true,
+            _ => first.changed_group() != second.changed_group(),
+        }
+    }
+
     fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&GroupRecord)) -> Result<(), BatchError> {
         let header = batch.header();
         for record in batch.records()? {

@@ -12,8 +12,8 @@ use milena_core::partition::AppendOrigin;
 use milena_protocol::records::{BatchBuilder, BatchError, Compression, NewRecord, RecordBatch};
 use milena_protocol::{DecodeError, LeaderEpoch, Timestamp, TopicId};
 
-/// A batch is closed before it grows beyond this, so that it stays below the default `max.message.bytes`. A record
-/// that is larger by itself is the log's to refuse.
+/// A batch is closed before it grows beyond this, so that it stays below the default `max.message.bytes`. If the topic
+/// has a lower limit, the coordinator task splits the batch where [`Kind::may_split`] allows it.
 const BATCH_BYTES_MAX: usize = 1_000_000;
 
 /// What a step of the machine yields.
@@ -48,6 +48,12 @@ pub(crate) trait Kind:
 
     /// The batches of one step, in order.
     fn encode(records: &[Self::Record], now: Timestamp, compression: Compression) -> Vec<Encoded>;
+
+    /// Whether a batch that the log rejects as too large may be split between two adjacent records. The log can then end
+    /// after the first one.
+    fn may_split(_first: &Self::Record, _second: &Self::Record) -> bool {
+        true
+    }
 
     /// Gives `take` every record of a batch.
     ///

@@ -206,7 +206,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
 
     /// Appends, and answers or parks.
     fn step(&mut self, outcome: OutcomeOf<K>) -> Result<(), Resigned> {
-        if let Err(code) = self.append(&outcome) {
+        if let Err(code) = self.append(&outcome.records) {
             tracing::warn!(%code, records = outcome.records.len(), "log refused records of a coordinator");
             for (ticket, _) in outcome.replies {
                 self.answer(ticket, Err(refusal(code)));
@@ -228,17 +228,31 @@ impl<K: Kind, J: Journal> Serving<K, J> {
     }
 
     /// Appends and replays batch by batch: where the log refuses one, the machine is as the log has it.
-    fn append(&mut self, outcome: &OutcomeOf<K>) -> Result<(), ErrorCode> {
-        if outcome.records.is_empty() {
+    fn append(&mut self, mut records: &[K::Record]) -> Result<(), ErrorCode> {
+        if records.is_empty() {
             return Ok(());
         }
-        let mut records = outcome.records.iter();
-        for (batch, origin) in K::encode(&outcome.records, now(), self.settings.compression) {
-            self.end = self.journal.append(&batch, origin)?;
+        for (batch, origin) in K::encode(records, now(), self.settings.compression) {
             let count = usize::try_from(batch.header().count).unwrap_or_default();
-            records.by_ref().take(count).for_each(|record| self.machine.replay(record));
+            let (batched, rest) = records.split_at(count.min(records.len()));
+            records = rest;
+            match self.journal.append(&batch, origin) {
+                Err(ErrorCode::MessageTooLarge) => self.append_halves(batched)?,
+                appended => {
+                    self.end = appended?;
+                    batched.iter().for_each(|record| self.machine.replay(record));
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Splits the records of a batch above the topic's `max.message.bytes`, as close to the middle as they allow.
+    fn append_halves(&mut self, records: &[K::Record]) -> Result<(), ErrorCode> {
+        let allowed = (1..records.len()).filter(|at| K::may_split(&records[*at - 1], &records[*at]));
+        let at = allowed.min_by_key(|at| at.abs_diff(records.len() / 2)).ok_or(ErrorCode::MessageTooLarge)?;
+        self.append(&records[..at])?;
+        self.append(&records[at..])
     }
 
     /// The oldest parked answers may leave, or have waited too long.

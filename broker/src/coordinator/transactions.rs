@@ -39,6 +39,10 @@ impl Kind for Transactions {
         vec![(batch.build(), AppendOrigin::Coordinator)]
     }
 
+    fn may_split(first: &TransactionRecord, second: &TransactionRecord) -> bool {
+        first.id != second.id
+    }
+
     fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&TransactionRecord)) -> Result<(), BatchError> {
         read_plain::<Self>(batch, TransactionRecord::decode, take)
     }

@@ -79,6 +79,16 @@ impl GroupRecord {
         Self::Group { key: GroupMetadataKey { group: group.clone() }, value: None }
     }
 
+    /// The group whose own state this record changes. `None` for offsets and transaction markers.
+    pub fn changed_group(&self) -> Option<&ByteString> {
+        match self {
+            Self::Group { key, .. } => Some(&key.group),
+            Self::Modern(record) => Some(&record.group),
+            Self::Foreign { group, .. } => Some(group),
+            Self::Offset { .. } | Self::Pending { .. } | Self::Ended(_) => None,
+        }
+    }
+
     /// Key and value as they stand in the log.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
         match self {
