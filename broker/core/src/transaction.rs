@@ -38,7 +38,7 @@ pub use request::*;
 pub use settings::TransactionSettings;
 pub use state::{State, Transaction};
 
-use settings::{EXPIRED_PER_STEP_MAX, IDS_MAX};
+use settings::{EXPIRED_PER_STEP_MAX, EXPIRY_PAUSE_MS, IDS_MAX};
 
 /// What a step yields.
 pub type TransactionOutcome = Outcome<TransactionRecord, Reply, Effect>;
@@ -184,7 +184,8 @@ impl Transactions {
         let old = self.ids.iter().filter(|(_, transaction)| is_old(transaction)).take(EXPIRED_PER_STEP_MAX);
         let records: Vec<_> = old.map(|(id, _)| TransactionRecord { id: id.clone(), value: None }).collect();
         let is_all = records.len() < EXPIRED_PER_STEP_MAX;
-        self.next_expiry = if is_all { now.plus_ms(self.settings.expiry_interval_ms) } else { now };
+        self.next_expiry =
+            now.plus_ms(if is_all { self.settings.expiry_interval_ms } else { EXPIRY_PAUSE_MS });
         Outcome { records, ..Outcome::default() }
     }
 }

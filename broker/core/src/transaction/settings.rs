@@ -5,8 +5,10 @@ use crate::config::broker::coordinators as keys;
 
 /// Transactional ids of one partition; more are refused with COORDINATOR_NOT_AVAILABLE.
 pub(super) const IDS_MAX: usize = 1_000_000;
-/// Ids that are forgotten in one step; the next step follows at once.
+/// Ids that expire in one step; the next step follows after [`EXPIRY_PAUSE_MS`].
 pub(super) const EXPIRED_PER_STEP_MAX: usize = 1_000;
+/// Pause after a full expiry step. The log may have rejected the tombstones, and the next step then finds the same ids.
+pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
 /// Bytes of an id, whose length has 16 bits in the log.
 pub(super) const ID_BYTES_MAX: usize = i16::MAX as usize;
 
