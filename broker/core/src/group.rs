@@ -173,7 +173,7 @@ impl Machine for Coordinator {
                 Request::AlterStarts(request) => Reply::AlterStarts(shared::alter(groups, turn, request)),
                 Request::Shared(request) => Reply::Shared(shared::step(groups, turn, request)),
                 Request::Commit(request) => Reply::Commit(offsets::commit(groups, turn, request)),
-                Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, request)),
+                Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, turn.topics, request)),
                 Request::Describe(ids) => Reply::Describe(describe::describe(groups, ids)),
                 Request::DescribeModern(request) => {
                     Reply::DescribeModern(modern::describe::describe(groups, turn, request))

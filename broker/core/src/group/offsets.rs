@@ -9,6 +9,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerId
 use super::Turn;
 use super::classic::{ClassicGroup, State};
 use super::member::owned;
+use super::modern::topics::Topics;
 use super::modern::{ModernGroup, ModernType};
 use super::record::GroupRecord;
 use super::request::{
@@ -149,25 +150,26 @@ impl Offsets {
         })
     }
 
-    /// Tombstones for the offsets in topics that are gone; a topic created again under the name keeps its own.
+    /// Tombstones for the offsets in deleted topics. A topic created again under the same name keeps its own, including
+    /// pending ones: a tombstone would remove those too.
     pub(super) fn of_deleted(&self, deleted: &[(ByteString, TopicId)]) -> Vec<GroupRecord> {
-        let mut tombstones = Vec::new();
-        for (group, topics) in &self.groups {
-            for (topic, id) in deleted {
-                let gone = |committed: &Committed| committed.topic_id.is_zero() || committed.topic_id == *id;
+        let (mut removed, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        for (topic, id) in deleted {
+            let committed = self.groups.iter().flat_map(|(group, topics)| {
                 let partitions = topics.get(topic).into_iter().flatten();
-                let partitions = partitions.filter(|(_, committed)| gone(committed));
-                tombstones.extend(
-                    partitions.map(|(partition, _)| GroupRecord::offset_tombstone(group, topic, *partition)),
-                );
+                partitions.map(move |(partition, offset)| (group, *partition, offset))
+            });
+            let pending = self.pending.values().flatten().filter(|(key, _)| key.1 == *topic);
+            let pending = pending.map(|(key, offset)| (&key.0, key.2, offset));
+            for (group, partition, offset) in committed.chain(pending) {
+                let is_deleted = offset.topic_id.is_zero() || offset.topic_id == *id;
+                let keys = if is_deleted { &mut removed } else { &mut kept };
+                keys.insert((group, topic, partition));
             }
         }
-        let is_gone = |topic: &ByteString| deleted.iter().any(|(name, _)| name == topic);
-        let pending = self.pending_keys().filter(|(_, topic, _)| is_gone(topic));
-        tombstones.extend(
-            pending.map(|(group, topic, partition)| GroupRecord::offset_tombstone(group, topic, *partition)),
-        );
-        tombstones
+        let keys = removed.difference(&kept);
+        keys.map(|&(group, topic, partition)| GroupRecord::offset_tombstone(group, topic, partition))
+            .collect()
     }
 
     /// Tombstones for everything that a group has or may get.
@@ -229,10 +231,11 @@ impl Offsets {
         known.map(|index| GroupRecord::offset_tombstone(group, topic, index)).collect()
     }
 
-    /// What a client sees. An offset of an earlier topic of the same name is none.
+    /// What a client sees. An offset of an earlier topic of the same name is none, also while its tombstone is missing.
     pub(super) fn fetch(
         &self,
         groups: &Groups,
+        metadata: &Topics,
         request: FetchOffsets,
     ) -> Result<Vec<TopicOffsets>, ErrorCode> {
         if let Some((group, caller)) = groups.consumer(&request.group).zip(request.caller.as_ref()) {
@@ -242,7 +245,7 @@ impl Offsets {
         let unstable =
             self.pending_keys().filter(is_asked).map(|(_, topic, partition)| (topic.clone(), *partition));
         let unstable: BTreeSet<(ByteString, i32)> = unstable.collect();
-        let mut found = self.find(request);
+        let mut found = self.find(metadata, request);
         for topic in found.iter_mut().filter(|_| !unstable.is_empty()) {
             for partition in &mut topic.partitions {
                 if unstable.contains(&(topic.name.clone(), partition.index.0)) {
@@ -253,16 +256,19 @@ impl Offsets {
         Ok(found)
     }
 
-    fn find(&self, request: FetchOffsets) -> Vec<TopicOffsets> {
+    fn find(&self, metadata: &Topics, request: FetchOffsets) -> Vec<TopicOffsets> {
         let topics = self.groups.get(&request.group);
         let Some(asked) = request.topics else {
-            return topics.into_iter().flatten().map(|(name, partitions)| all_of(name, partitions)).collect();
+            let all = topics.into_iter().flatten();
+            let all = all.map(|(name, partitions)| all_of(name, metadata.id_of(name), partitions));
+            return all.filter(|topic| !topic.partitions.is_empty()).collect();
         };
         let look_up = |(name, id, indexes): (ByteString, TopicId, Vec<PartitionIndex>)| {
             let partitions = topics.and_then(|topics| topics.get(&name));
+            let expected = if id.is_zero() { metadata.id_of(&name) } else { id };
             let partition = |index: PartitionIndex| {
                 let committed = partitions.and_then(|partitions| partitions.get(&index.0));
-                shown(index, committed.filter(|committed| is_of(committed, id)))
+                shown(index, committed.filter(|committed| is_of(committed, expected)))
             };
             TopicOffsets { partitions: indexes.into_iter().map(partition).collect(), name, id }
         };
@@ -274,9 +280,9 @@ fn is_of(committed: &Committed, topic: TopicId) -> bool {
     committed.topic_id.is_zero() || topic.is_zero() || committed.topic_id == topic
 }
 
-fn all_of(name: &ByteString, partitions: &ByPartition) -> TopicOffsets {
-    let partitions =
-        partitions.iter().map(|(index, committed)| shown(PartitionIndex(*index), Some(committed)));
+fn all_of(name: &ByteString, id: TopicId, partitions: &ByPartition) -> TopicOffsets {
+    let partitions = partitions.iter().filter(|(_, committed)| is_of(committed, id));
+    let partitions = partitions.map(|(index, committed)| shown(PartitionIndex(*index), Some(committed)));
     TopicOffsets { name: name.clone(), id: TopicId::ZERO, partitions: partitions.collect() }
 }
 

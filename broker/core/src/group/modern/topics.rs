@@ -32,6 +32,11 @@ impl Topics {
         self.image = image;
     }
 
+    /// The current id of a topic; zero if it does not exist.
+    pub(in crate::group) fn id_of(&self, name: &str) -> TopicId {
+        self.image.topic(name).map_or(TopicId::ZERO, |topic| topic.id)
+    }
+
     /// The ids of those topics that exist.
     pub(super) fn ids<'a>(&self, names: impl Iterator<Item = &'a ByteString>) -> BTreeSet<TopicId> {
         names.filter_map(|name| Some(self.image.topic(name)?.id)).collect()
