@@ -51,6 +51,9 @@ const LOAD_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a coordinator that ended by itself stays down: its log may be one that cannot be read.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
+/// Pause before a failed cleanup for deleted topics is retried. The retries end with the coordinator.
+const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// The coordinators of one kind that run here.
 pub(crate) struct Coordinators<K: Kind> {
     surroundings: Surroundings,
@@ -269,13 +272,16 @@ impl<K: Kind> Coordinators<K> {
         let request = if deleted.is_empty() { None } else { K::topics_deleted(deleted) };
         let Some(request) = request else { return };
         let coordinators: Vec<_> = self.table().values().map(|running| running.calls.clone()).collect();
-        crate::task::spawn(async move {
-            for calls in coordinators {
-                if let Err(code) = ask(&calls, request.clone()).await {
-                    tracing::debug!(%code, "a coordinator keeps what it has of deleted topics");
+        for calls in coordinators {
+            let request = request.clone();
+            crate::task::spawn(async move {
+                while !calls.is_closed() {
+                    let Some(code) = ask(&calls, request.clone()).await.err() else { return };
+                    tracing::debug!(%code, topic = K::TOPIC, "cannot remove the state of deleted topics yet");
+                    tokio::time::sleep(CLEANUP_RETRY_PAUSE).await;
                 }
-            }
-        });
+            });
+        }
     }
 
     /// Ends every coordinator; whoever waits hears NOT_COORDINATOR.
