@@ -75,3 +75,57 @@ async fn deep_schemas_are_refused() {
         assert!(compiled("AVRO", &("[".repeat(depth) + &"]".repeat(depth)), &[]).await.is_err(), "{depth}");
     }
 }
+
+/// Each record contains the one before it twice, so the number of paths doubles with each level.
+fn doubling_records(levels: usize) -> String {
+    let record = |level: usize| {
+        let inner = if level == 0 { "int".to_owned() } else { format!("R{}", level - 1) };
+        let fields = format!(r#"[{{"name":"a","type":"{inner}"}},{{"name":"b","type":"{inner}"}}]"#);
+        format!(r#"{{"type":"record","name":"R{level}","namespace":"shop","fields":{fields}}}"#)
+    };
+    format!("[{}]", (0..levels).map(record).collect::<Vec<_>>().join(","))
+}
+
+#[tokio::test]
+async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
+    compiled("AVRO", &doubling_records(10), &[]).await.unwrap();
+    let symbols: Vec<_> = (0..40_000).map(|number| format!("S{number}")).collect();
+    let many_symbols = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols});
+    let long_namespace =
+        serde_json::json!({"type": "fixed", "name": "F", "namespace": "n".repeat(2000), "size": 1});
+    for text in [doubling_records(21), many_symbols.to_string(), long_namespace.to_string()] {
+        assert!(compiled("AVRO", &text, &[]).await.is_err(), "{text:.100}");
+    }
+}
+
+#[tokio::test]
+async fn protobuf_schemas_that_are_expensive_to_compile_are_rejected() {
+    let name = "M".repeat(400);
+    for text in [
+        format!("package a{};", ".a".repeat(2000)),
+        format!("package a{};", " /* ; */ . a".repeat(2000)),
+        format!("message {name} {{ message {name} {{}} }}"),
+    ] {
+        assert!(compiled("PROTOBUF", &text, &[]).await.is_err(), "{text:.100}");
+    }
+    let imports = |count: usize| {
+        (0..count).map(|file| format!("import public '{file}.proto';")).collect::<Vec<_>>().concat()
+    };
+    let files: Vec<_> = (0..12).map(|file| (format!("{file}.proto"), imports(file))).collect();
+    let files: Vec<_> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
+    assert!(compiled("PROTOBUF", &imports(12), &files).await.is_err());
+}
+
+#[tokio::test]
+async fn ordinary_protobuf_schema_is_within_the_limits() {
+    let long = "words ".repeat(200);
+    let text = format!(
+        "syntax = 'proto3'; // {long}
+        package shop.orders; /* {long} */
+        import public 'google/protobuf/timestamp.proto';
+        option java_package = '\\'{long}';
+        message Paid {{ reserved 2 to 5; int32 cents = 1; google.protobuf.Timestamp at = 6; }}"
+    );
+    let schema = compiled("PROTOBUF", &text, &[]).await.unwrap();
+    assert_eq!(schema.decode(b"\0\x08\x1b", 100), Ok(("protobuf", r#"{"cents":27}"#.to_owned())));
+}
