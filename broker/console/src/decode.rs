@@ -80,7 +80,7 @@ impl Decoder {
         {
             match registry.decode(id, payload, self.bytes_max).await {
                 Ok(decoded) => known = Some(decoded),
-                Err(reason) => note = Some(format!("Schema {id}: {reason:.300}")),
+                Err(reason) => note = Some(format!("Schema {id}: {reason}")),
             }
         }
         let decoded = known.unwrap_or_else(|| without_schema(field, format, self.bytes_max));

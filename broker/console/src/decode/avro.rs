@@ -1,11 +1,18 @@
 //! Avro's binary encoding as JSON.
 
+use std::collections::BTreeMap;
+
 use serde_avro_fast::Schema;
 use serde_avro_fast::de::DeserializerState;
+use serde_json::Value;
 use serde_transcode::Transcoder;
 
 use super::json;
-use super::registry::Sources;
+use super::registry::{Sources, check_name};
+
+/// Fields of all records, with each field of a record type replaced by that record's fields. The parser's check for
+/// cycles visits that many, and the number can double with each record.
+const EXPANDED_FIELDS_MAX: usize = 1_000_000;
 
 /// A schema and those that it refers to. The parser takes one document, so they are the branches of one union.
 #[derive(Debug)]
@@ -15,7 +22,12 @@ impl Avro {
     pub(super) fn compile(sources: &Sources) -> Result<Self, String> {
         let branches: Vec<_> =
             [&sources.main].into_iter().chain(sources.references.values()).map(String::as_str).collect();
-        format!("[{}]", branches.join(",")).parse().map(Self).map_err(|error| error.to_string())
+        let text = format!("[{}]", branches.join(","));
+        let document: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let mut records = Records::default();
+        records.add(&document, "")?;
+        records.check_expansion()?;
+        text.parse().map(Self).map_err(|error| error.to_string())
     }
 
     pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
@@ -26,4 +38,49 @@ impl Avro {
             bytes_max,
         )
     }
+}
+
+/// A namespace and a name.
+type Name<'a> = (&'a str, &'a str);
+
+/// The field types of each record; `None` for a union, an array or a map.
+#[derive(Default)]
+struct Records<'a>(BTreeMap<Name<'a>, Vec<Option<Name<'a>>>>);
+
+impl<'a> Records<'a> {
+    /// Adds the records that `node` defines, and returns the name of its own type.
+    fn add(&mut self, node: &'a Value, namespace: &'a str) -> Result<Option<Name<'a>>, String> {
+        if let Some(reference) = node.as_str() {
+            return Ok(Some(qualify(reference, namespace)));
+        }
+        for child in node.as_array().into_iter().flatten().chain(node.get("items")).chain(node.get("values"))
+        {
+            self.add(child, namespace)?;
+        }
+        let Some(name) = node["name"].as_str() else { return Ok(None) };
+        let name = qualify(name, node["namespace"].as_str().unwrap_or(namespace));
+        check_name(name.0.len() + name.1.len())?;
+        for field in node["fields"].as_array().into_iter().flatten() {
+            // The parser also accepts a field in the form `[name, type]`.
+            let kind = self.add(field.get("type").unwrap_or(&field[1]), name.0)?;
+            self.0.entry(name).or_default().push(kind);
+        }
+        Ok(Some(name))
+    }
+
+    fn check_expansion(&self) -> Result<(), String> {
+        let (mut pending, mut count) = (Vec::from_iter(self.0.values()), 0);
+        while let Some(fields) = pending.pop() {
+            count += fields.len();
+            if count > EXPANDED_FIELDS_MAX {
+                return Err(format!("its nested records have more than {EXPANDED_FIELDS_MAX} fields"));
+            }
+            pending.extend(fields.iter().flatten().filter_map(|name| self.0.get(name)));
+        }
+        Ok(())
+    }
+}
+
+fn qualify<'a>(name: &'a str, namespace: &'a str) -> Name<'a> {
+    name.rsplit_once('.').unwrap_or((namespace, name))
 }

@@ -3,45 +3,57 @@
 //! Between the id of the schema and the message, Confluent's serializers write the path to the message's type: a count and that
 //! many indexes, as zigzag varints. A count of 0 means the first type.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::prost_types::DescriptorProto;
+use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DynamicMessage, FileDescriptor};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use serde_json::Value;
 
-use super::registry::{Sources, framed};
+use super::registry::{Sources, check_name, framed};
 use super::{hex, json, readable};
 
 /// The name under which the schema itself is compiled.
 const MAIN: &str = "registered-schema.proto";
 /// Larger numbers are legal, and a sign that bytes only happen to parse.
 const FIELD_NUMBER_MAX: u32 = 2047;
+/// `import public` statements in all files of a schema. The compiler follows every path through them.
+const PUBLIC_IMPORTS_MAX: usize = 24;
 
 #[derive(Debug)]
 pub(super) struct Protobuf(FileDescriptor);
 
-impl FileResolver for Sources {
+/// Parses the files of a schema, and rejects those that would be too expensive to compile.
+struct Resolver {
+    sources: Sources,
+    public_imports: Cell<usize>,
+}
+
+impl FileResolver for Resolver {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match if name == MAIN { Some(&self.main) } else { self.references.get(name) } {
-            Some(source) => {
-                let file = File::from_source(name, source)?;
-                // The schema is dropped on a thread with an ordinary stack.
-                match depth(&file.file_descriptor_proto().message_type) > json::DEPTH_MAX {
-                    true => Err(protox::Error::new(std::io::Error::other("its types are nested too deep"))),
-                    false => Ok(file),
-                }
-            }
-            None => GoogleFileResolver::new().open_file(name),
+        let source = if name == MAIN { Some(&self.sources.main) } else { self.sources.references.get(name) };
+        let Some(source) = source else { return GoogleFileResolver::new().open_file(name) };
+        check_name(longest_name_bytes(source)).map_err(protox::Error::new)?;
+        let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
+        self.public_imports.set(self.public_imports.get() + file.public_dependency.len());
+        if self.public_imports.get() > PUBLIC_IMPORTS_MAX {
+            return Err(protox::Error::new(format!("it has more than {PUBLIC_IMPORTS_MAX} public imports")));
         }
+        // The compiler would search all source locations for each error and each option.
+        file.source_code_info = None;
+        let scope_bytes = file.package().len();
+        prepare_scope(&mut file.message_type, &mut file.enum_type, scope_bytes, 0)
+            .map_err(protox::Error::new)?;
+        Ok(File::from_file_descriptor_proto(file))
     }
 }
 
 impl Protobuf {
     pub(super) fn compile(sources: Sources) -> Result<Self, String> {
-        let mut compiler = Compiler::with_file_resolver(sources);
+        let mut compiler = Compiler::with_file_resolver(Resolver { sources, public_imports: Cell::new(0) });
         let pool = compiler.open_file(MAIN).map_err(|error| error.to_string())?.descriptor_pool();
         pool.get_file_by_name(MAIN).map(Self).ok_or_else(|| "the schema is empty".to_owned())
     }
@@ -56,8 +68,54 @@ impl Protobuf {
     }
 }
 
-fn depth(types: &[DescriptorProto]) -> usize {
-    types.iter().map(|kind| 1 + depth(&kind.nested_type)).max().unwrap_or_default()
+/// Checks the depth and the full name of a package or message, and of the messages in it. Removes reserved ranges:
+/// decoding does not need them, and the compiler can report an error for each pair of a field and a range.
+fn prepare_scope(
+    messages: &mut [DescriptorProto],
+    enums: &mut [EnumDescriptorProto],
+    name_bytes: usize,
+    depth: usize,
+) -> Result<(), String> {
+    check_name(name_bytes)?;
+    // The schema is dropped on a thread with an ordinary stack.
+    if depth > json::DEPTH_MAX {
+        return Err("its types are nested too deep".to_owned());
+    }
+    enums.iter_mut().for_each(|kind| kind.reserved_range.clear());
+    for message in messages {
+        message.reserved_range.clear();
+        let name_bytes = name_bytes + 1 + message.name().len();
+        prepare_scope(&mut message.nested_type, &mut message.enum_type, name_bytes, depth + 1)?;
+    }
+    Ok(())
+}
+
+/// An upper bound for the length of every name in `source`, which the parser already copies for each field of an
+/// `extend`. Blanks and comments can stand inside a dotted name, so only punctuation ends one.
+fn longest_name_bytes(source: &str) -> usize {
+    let (mut rest, mut current, mut longest) = (source, 0_usize, 0_usize);
+    while let Some(first) = rest.chars().next() {
+        let after = &rest[first.len_utf8()..];
+        let mut is_escaped = false;
+        let ends_string = |letter: char| {
+            let ends = letter == '\n' || letter == first && !is_escaped;
+            is_escaped = letter == '\\' && !is_escaped;
+            ends
+        };
+        let skipped = match first {
+            '#' | '/' if first == '#' || after.starts_with('/') => after.split_once('\n'),
+            '/' if after.starts_with('*') => after[1..].split_once("*/"),
+            '"' | '\'' => after.split_once(ends_string),
+            _ => {
+                let is_separator = ";{},=:".contains(first);
+                current = if is_separator { 0 } else { current + usize::from(!first.is_whitespace()) };
+                Some(("", after))
+            }
+        };
+        rest = skipped.map_or("", |(_, rest)| rest);
+        longest = longest.max(current);
+    }
+    longest
 }
 
 fn path(payload: &mut &[u8]) -> Option<Vec<usize>> {

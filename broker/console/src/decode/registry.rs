@@ -1,4 +1,6 @@
 //! Schemas from a registry with Confluent's REST API. A record names its schema by a byte 0 and an id of four bytes.
+//!
+//! A running compiler cannot be stopped, so each schema is checked against limits before it is compiled.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +10,7 @@ use milena_client::security::SecurityError;
 use milena_client::security::http::{Endpoint, Place};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::Decoded;
@@ -17,7 +19,23 @@ use super::protobuf::Protobuf;
 
 /// Schemas in memory; the oldest gives way.
 const SCHEMAS_MAX: usize = 256;
+/// Estimated memory of all cached schemas.
+const CACHE_BYTES_MAX: usize = 64 << 20;
 const REFERENCES_MAX: usize = 100;
+/// Size of the registry's responses for one schema and its references.
+const DOCUMENTS_BYTES_MAX: usize = 2 << 20;
+/// Commas and semicolons of one schema: an upper bound for its fields, symbols and other elements.
+const SEPARATORS_MAX: usize = 32_000;
+/// Estimated memory of one compiled element.
+const ELEMENT_BYTES: usize = 1024;
+/// The compilers copy the full name of a type for each of its members.
+const NAME_BYTES_MAX: usize = 512;
+/// Length of a cached error message.
+const REASON_CHARS_MAX: usize = 300;
+/// Compiler threads, including those whose request has ended.
+const COMPILERS_MAX: usize = 2;
+/// How long a request waits for a free compiler and its result.
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A failure is remembered this long: of one schema, or of a registry that is silent.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -36,8 +54,16 @@ type Loaded = Result<Arc<Schema>, String>;
 
 #[derive(Debug, Default)]
 struct Cache {
-    schemas: HashMap<i32, (Instant, Loaded)>,
+    schemas: HashMap<i32, Entry>,
     silent_at: Option<Instant>,
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    loaded: Loaded,
+    loaded_at: Instant,
+    /// Estimated memory of the schema.
+    size_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -75,6 +101,46 @@ pub(super) fn framed(bytes: &[u8]) -> Option<(i32, &[u8])> {
     Some((i32::from_be_bytes(*id), payload)).filter(|(id, _)| *id > 0)
 }
 
+/// Rejects a name of `bytes` bytes if it is too long.
+pub(super) fn check_name(bytes: usize) -> Result<(), String> {
+    if bytes > NAME_BYTES_MAX {
+        return Err(format!("it has a name longer than {NAME_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}
+
+impl Cache {
+    fn insert(&mut self, id: i32, entry: Entry) {
+        self.schemas.insert(id, entry);
+        while self.schemas.len() > SCHEMAS_MAX
+            || self.schemas.values().map(|entry| entry.size_bytes).sum::<usize>() > CACHE_BYTES_MAX
+        {
+            let Some((&oldest, _)) = self.schemas.iter().min_by_key(|(_, entry)| entry.loaded_at) else {
+                return;
+            };
+            self.schemas.remove(&oldest);
+        }
+    }
+}
+
+impl Sources {
+    fn texts(&self) -> impl Iterator<Item = &String> {
+        self.references.values().chain([&self.main])
+    }
+
+    fn brackets(&self) -> usize {
+        self.texts().flat_map(|text| text.matches(['{', '[', '<'])).count()
+    }
+
+    fn separators(&self) -> usize {
+        self.texts().flat_map(|text| text.matches([',', ';'])).count()
+    }
+
+    fn estimate_compiled_bytes(&self) -> usize {
+        self.texts().map(String::len).sum::<usize>() + (self.brackets() + self.separators()) * ELEMENT_BYTES
+    }
+}
+
 impl Registry {
     /// A registry at `url`, which may have `user:password@` before its host. Nothing is dialled yet.
     ///
@@ -94,21 +160,23 @@ impl Registry {
 
     async fn schema(&self, id: i32) -> Loaded {
         let known = self.cache().schemas.get(&id).cloned();
-        if let Some((_, loaded)) = known.filter(|(at, loaded)| loaded.is_ok() || at.elapsed() < RETRY_AFTER) {
-            return loaded;
+        if let Some(entry) =
+            known.filter(|entry| entry.loaded.is_ok() || entry.loaded_at.elapsed() < RETRY_AFTER)
+        {
+            return entry.loaded;
         }
-        let loaded = self.load(id).await.map(Arc::new);
-        let schemas = &mut self.cache().schemas;
-        if schemas.len() >= SCHEMAS_MAX {
-            let oldest = schemas.iter().min_by_key(|(_, (at, _))| *at).map(|(id, _)| *id);
-            oldest.and_then(|id| schemas.remove(&id));
-        }
-        schemas.insert(id, (Instant::now(), loaded.clone()));
+        let (loaded, size_bytes) = match self.load(id).await {
+            Ok((schema, size_bytes)) => (Ok(Arc::new(schema)), size_bytes),
+            Err(reason) => (Err(reason.chars().take(REASON_CHARS_MAX).collect::<String>()), 0),
+        };
+        self.cache().insert(id, Entry { loaded: loaded.clone(), loaded_at: Instant::now(), size_bytes });
         loaded
     }
 
-    async fn load(&self, id: i32) -> Result<Schema, String> {
-        let main = self.document(&format!("schemas/ids/{id}")).await?;
+    /// Returns the compiled schema and its estimated memory in bytes.
+    async fn load(&self, id: i32) -> Result<(Schema, usize), String> {
+        let mut received_bytes = 0;
+        let main = self.document(&format!("schemas/ids/{id}"), &mut received_bytes).await?;
         let (mut wanted, mut references) = (main.references.unwrap_or_default(), BTreeMap::new());
         while let Some(Reference { name, subject, version }) = wanted.pop() {
             if references.contains_key(&name) {
@@ -119,18 +187,18 @@ impl Registry {
             }
             let path =
                 format!("subjects/{}/versions/{version}", utf8_percent_encode(&subject, NON_ALPHANUMERIC));
-            let document = self.document(&path).await?;
+            let document = self.document(&path, &mut received_bytes).await?;
             wanted.extend(document.references.into_iter().flatten());
             references.insert(name, document.schema);
         }
-        Schema::compile(
-            main.schema_type.unwrap_or_else(|| "AVRO".to_owned()),
-            Sources { main: main.schema, references },
-        )
-        .await
+        let sources = Sources { main: main.schema, references };
+        let size_bytes = sources.estimate_compiled_bytes();
+        let schema = Schema::compile(main.schema_type.unwrap_or_else(|| "AVRO".to_owned()), sources).await?;
+        Ok((schema, size_bytes))
     }
 
-    async fn document(&self, path: &str) -> Result<Document, String> {
+    /// Reads one document of a schema and adds its size to `received_bytes`.
+    async fn document(&self, path: &str, received_bytes: &mut usize) -> Result<Document, String> {
         let silent = || "the registry does not answer".to_owned();
         if self.cache().silent_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
             return Err(silent());
@@ -139,8 +207,12 @@ impl Registry {
             self.cache().silent_at = Some(Instant::now());
             return Err(silent());
         };
-        serde_json::from_slice(&answer.map_err(|error| error.reason)?)
-            .map_err(|error| format!("the registry sent no schema: {error}"))
+        let body = answer.map_err(|error| error.reason)?;
+        *received_bytes += body.len();
+        if *received_bytes > DOCUMENTS_BYTES_MAX {
+            return Err(format!("it is larger than {DOCUMENTS_BYTES_MAX} bytes with its references"));
+        }
+        serde_json::from_slice(&body).map_err(|error| format!("the registry sent no schema: {error}"))
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -150,9 +222,12 @@ impl Registry {
 
 impl Schema {
     pub(super) async fn compile(kind: String, sources: Sources) -> Result<Self, String> {
-        let texts = sources.references.values().chain([&sources.main]);
-        if texts.flat_map(|text| text.matches(['{', '[', '<'])).count() > BRACKETS_MAX {
+        static COMPILERS: Semaphore = Semaphore::const_new(COMPILERS_MAX);
+        if sources.brackets() > BRACKETS_MAX {
             return Err(format!("it has more than {BRACKETS_MAX} brackets"));
+        }
+        if sources.separators() > SEPARATORS_MAX {
+            return Err(format!("it has more than {SEPARATORS_MAX} commas and semicolons"));
         }
         let compile = move || match kind.as_str() {
             "AVRO" => Avro::compile(&sources).map(Self::Avro),
@@ -160,10 +235,19 @@ impl Schema {
             "JSON" => Ok(Self::Json),
             other => Err(format!("the type {other} is unknown")),
         };
-        let (done, compiled) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("schema".to_owned()).stack_size(COMPILER_STACK_BYTES);
-        thread.spawn(move || drop(done.send(compile()))).map_err(|error| error.to_string())?;
-        compiled.await.map_err(|_| "it cannot be compiled")?
+        let run = async move {
+            let permit = COMPILERS.acquire().await.map_err(|error| error.to_string())?;
+            let (done, compiled) = oneshot::channel::<Result<Self, String>>();
+            let work = move || {
+                let _permit = permit;
+                drop(done.send(compile()));
+            };
+            let thread =
+                std::thread::Builder::new().name("schema".to_owned()).stack_size(COMPILER_STACK_BYTES);
+            thread.spawn(work).map_err(|error| error.to_string())?;
+            compiled.await.unwrap_or_else(|_| Err("it cannot be compiled".to_owned()))
+        };
+        timeout(COMPILE_TIMEOUT, run).await.unwrap_or_else(|_| Err("it was not compiled in time".to_owned()))
     }
 
     pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<Decoded, String> {
