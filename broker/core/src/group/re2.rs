@@ -106,3 +106,21 @@ fn has_unknown_flag(group: &str) -> bool {
     let flags = group.strip_prefix('?').unwrap_or_default().chars();
     flags.take_while(|flag| flag.is_ascii_alphabetic() || *flag == '-').any(|flag| "xRu".contains(flag))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The parser expands each class into hundreds of ranges before the limit on the compiled size applies.
+    #[test]
+    fn many_unicode_classes_are_rejected_before_they_are_expanded() {
+        assert!(compile_pattern(r"\pL+-\W\D").unwrap().is_match("größe-.x"));
+        for class in [r"\pL", r"\P{Lu}", r"\W"] {
+            assert_eq!(
+                compile_pattern(&class.repeat(2_000)).unwrap_err(),
+                "too many character classes",
+                "{class}"
+            );
+        }
+    }
+}

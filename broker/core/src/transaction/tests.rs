@@ -293,3 +293,11 @@ fn expiry_pauses_when_the_log_rejects_its_tombstones() {
     assert_eq!(steps, [0, EXPIRED_PER_STEP_MAX]);
     assert!(shell.machine.next_deadline() > Some(now));
 }
+
+#[test]
+fn list_pattern_has_the_syntax_and_the_limits_of_a_subscription() {
+    let pattern =
+        |text: &str| ListFilter::default().matching(Some(text)).map(|filter| filter.pattern.unwrap());
+    assert!(pattern(&r"\w".repeat(1_000)).unwrap().is_match(&"a".repeat(1_000)));
+    assert!(pattern("a)(b").is_err());
+}
