@@ -9,6 +9,8 @@ use regex::{Regex, RegexBuilder};
 const REPETITIONS_MAX: u32 = 1_000;
 /// The size of a compiled expression.
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Uses of `\p`, `\P`, `\W` and `\D`. The parser expands each into kilobytes before [`COMPILED_BYTES_MAX`] applies.
+const UNICODE_CLASSES_MAX: usize = 256;
 
 /// Compiles an expression that must match a whole name.
 ///
@@ -20,6 +22,10 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
         built.map_err(|error| error.to_string().lines().last().unwrap_or_default().replace("error: ", ""))
     };
     let translated = translate(pattern)?;
+    let classes = translated.split('\\').skip(1).filter(|escaped| escaped.starts_with(['p', 'P', 'W', 'D']));
+    if classes.count() > UNICODE_CLASSES_MAX {
+        return Err("too many character classes".to_owned());
+    }
     // Alone first: between the anchors `a)(b` would be an expression.
     build(&translated)?;
     build(&format!(r"\A(?:{translated})\z"))

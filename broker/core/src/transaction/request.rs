@@ -189,9 +189,9 @@ impl ListFilter {
     ///
     /// # Errors
     /// The pattern is no regular expression, or one that is too large.
-    pub fn matching(self, pattern: Option<&str>) -> Result<Self, regex::Error> {
+    pub fn matching(self, pattern: Option<&str>) -> Result<Self, String> {
         let pattern = pattern.filter(|pattern| !pattern.is_empty());
-        let pattern = pattern.map(|pattern| regex::Regex::new(&format!("^(?:{pattern})$"))).transpose()?;
+        let pattern = pattern.map(crate::group::compile_pattern).transpose()?;
         Ok(Self { pattern, ..self })
     }
 }
