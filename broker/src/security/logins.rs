@@ -1,7 +1,8 @@
 //! What a listener is configured with for logins: mechanisms, users of PLAIN, and the login of this node itself.
 //!
-//! A node logs in at other nodes by the entry with which it serves. It accepts that login, too, while no credential names the
-//! user: credentials of SCRAM are metadata, which controllers have to fetch from each other first.
+//! A node authenticates to other nodes with the `username` and `password` of its JAAS entry. The controller and inter-broker
+//! listeners also accept these for SCRAM while the user has no stored credential, because stored credentials are metadata, which
+//! controllers must fetch from each other first. All other listeners accept stored SCRAM credentials only.
 //!
 //! Source: `JaasContext`, `ChannelBuilders` and `PlainServerCallbackHandler` of Apache Kafka.
 
@@ -33,6 +34,7 @@ pub(crate) struct Logins {
     mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// Passwords by user.
     plain: BTreeMap<String, String>,
+    /// The SCRAM credentials of this node. Empty on listeners that only clients use.
     own: Vec<(String, Hash, Credential)>,
     /// Where OAUTHBEARER may be chosen.
     access_tokens: Option<Accepted>,
@@ -71,7 +73,9 @@ impl Logins {
                 Mechanism::Scram(hash) => {
                     check_handlers(properties, name, mechanism)?;
                     let option = |name: &str| module.as_ref()?.options.get(name);
-                    if let (Some(user), Some(password)) = (option("username"), option("password")) {
+                    if (wanted.is_dialled || wanted.is_of_controllers)
+                        && let (Some(user), Some(password)) = (option("username"), option("password"))
+                    {
                         logins.own.push((user.clone(), hash, hash.new_credential(password)));
                     }
                 }
