@@ -147,3 +147,23 @@ fn loaded_members_have_one_session_to_show_up() {
     world.pass_ms(1);
     assert!(!world.group().members.contains_key(&members[1]));
 }
+
+#[test]
+fn offset_does_not_expire_while_a_transaction_holds_a_newer_one() {
+    for (is_commit, expected) in [(true, Some(Offset(9))), (false, None)] {
+        let mut world = World::new();
+        let standalone = caller(&ByteString::new(), -1);
+        world.ask(commit(standalone.clone(), 5));
+        world.pass_ms(6 * DAY_MS);
+        let (producer, epoch) = (ProducerId(1), ProducerEpoch(0));
+        let Request::Commit(mut pending) = commit(standalone, 9) else { unreachable!() };
+        pending.transaction = Some(TransactionPart { producer, epoch, guard: 1 });
+        assert!(matches!(world.ask(Request::Commit(pending)), Reply::Commit(Ok(_))));
+        world.pass_ms(2 * DAY_MS);
+        let end = EndTransaction { producer, epoch, is_commit, coordinator_epoch: 0, version: 2 };
+        world.ask(Request::EndTransaction(end));
+        world.pass_ms(DAY_MS);
+        world.fail_over();
+        assert_eq!(fetch(&mut world).first().map(|topic| topic.partitions[0].offset), expected);
+    }
+}
