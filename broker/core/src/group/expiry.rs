@@ -85,26 +85,25 @@ pub(super) fn sync(groups: &mut Groups, turn: &mut Turn<'_>, group: &ByteString)
 }
 
 /// Removes offsets that nobody has used for the retention time, and groups that have nothing left.
+///
+/// A group with offsets in an open transaction is skipped until a later check, because a tombstone would also discard the
+/// pending offset of its partition. Kafka skips only the partitions that have a pending offset.
 pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, turn: &mut Turn<'_>) {
     groups.sweep_notes();
-    let awaited = offsets.pending_groups();
-    for group in groups.classics() {
+    let pending = offsets.pending_groups();
+    for group in groups.classics().filter(|group| !pending.contains(&group.id)) {
         let unused_since =
             |topic: &ByteString, at| retention_start(group, at).filter(|_| !group.is_subscribed(topic));
-        if expire_offsets(&group.id, offsets, turn, unused_since)
-            && group.is(State::Empty)
-            && !awaited.contains(&group.id)
-        {
+        if expire_offsets(&group.id, offsets, turn, unused_since) && group.is(State::Empty) {
             turn.out.records.push(GroupRecord::group_tombstone(&group.id));
         }
     }
-    for group in groups.moderns().filter(|group| group.kind == ModernType::Consumer) {
+    for group in
+        groups.moderns().filter(|group| group.kind == ModernType::Consumer && !pending.contains(&group.id))
+    {
         let topics = group.topics();
         let unused_since = |topic: &ByteString, at| (!topics.contains(topic)).then_some(at);
-        if expire_offsets(&group.id, offsets, turn, unused_since)
-            && group.is_empty()
-            && !awaited.contains(&group.id)
-        {
+        if expire_offsets(&group.id, offsets, turn, unused_since) && group.is_empty() {
             turn.out.records.extend(group.tombstones());
         }
     }
