@@ -16,6 +16,7 @@ use crate::PATIENCE;
 
 mod calls;
 mod modern_groups;
+mod visibility;
 
 /// Kafka's numbers of resources and operations.
 const TOPIC: i8 = 2;

@@ -27,7 +27,7 @@ const ALICE: &[u8] = b"\0alice\0secret";
 const BOB: &[u8] = b"\0bob\0secret";
 
 /// A broker with a listener that asks for a login by PLAIN.
-fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
+pub(crate) fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
     let listeners = format!("{advertised},CONTROLLER://{{controller}}");
@@ -58,7 +58,7 @@ pub(crate) fn ask(stream: &mut TcpStream) -> io::Result<usize> {
     frame::exchange(stream, 12, &request).map(|answer| answer.brokers.len())
 }
 
-fn log_in(address: &str) -> TcpStream {
+pub(crate) fn log_in(address: &str) -> TcpStream {
     let mut stream = frame::connect(address).unwrap();
     assert_eq!(handshake(&mut stream, 1, "PLAIN").unwrap(), 0);
     assert_eq!(authenticate(&mut stream, ALICE).unwrap().error_code, 0);

@@ -1,0 +1,77 @@
+//! What a client with ACLs on some topics learns about the others: through missing topics, duplicates, ids and paging.
+
+use std::net::TcpStream;
+
+use milena_protocol::messages::metadata::MetadataRequestTopic;
+use milena_protocol::messages::*;
+use milena_protocol::{ErrorCode, Uuid};
+use milena_tests::{TestBroker, eventually, frame};
+
+use super::{DESCRIBE, GROUP, TOPIC, WRITE, rule};
+use crate::{PATIENCE, logins};
+
+/// A broker with the topics `a`, `hidden` and `z`, each with one partition. Alice may describe `a`, `z` and the group `readers`,
+/// and may write to `later`, which does not exist.
+struct Fixture {
+    _broker: TestBroker,
+    admin: TcpStream,
+    alice: TcpStream,
+}
+
+impl Fixture {
+    fn start(auto_create: bool) -> Self {
+        let (broker, address) = logins::start(&[
+            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("super.users", "User:ANONYMOUS"),
+            ("auto.create.topics.enable", &auto_create.to_string()),
+        ]);
+        let mut admin = frame::connect(&broker.bootstrap()).unwrap();
+        let topics = ["a", "hidden", "z"].map(|name| create_topics::CreatableTopic {
+            name: name.into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        });
+        let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 30_000, validate_only: false };
+        frame::exchange(&mut admin, 7, &request).unwrap();
+        let acls = [
+            (GROUP, DESCRIBE, "readers"),
+            (TOPIC, WRITE, "later"),
+            (TOPIC, DESCRIBE, "a"),
+            (TOPIC, DESCRIBE, "z"),
+        ];
+        frame::exchange(&mut admin, 3, &CreateAclsRequest { creations: acls.map(rule).into() }).unwrap();
+        let mut fixture = Self { _broker: broker, admin, alice: logins::log_in(&address) };
+        eventually("the last ACL", PATIENCE, || {
+            (fixture.metadata(vec![named("z")]) == [ErrorCode::None]).then_some(())
+        });
+        fixture
+    }
+
+    /// The error of each topic in the response to alice, who allows automatic creation.
+    fn metadata(&mut self, topics: Vec<MetadataRequestTopic>) -> Vec<ErrorCode> {
+        let request = MetadataRequest { topics: Some(topics), ..Default::default() };
+        let response = frame::exchange(&mut self.alice, 12, &request).unwrap();
+        response.topics.iter().map(|topic| topic.error_code.into()).collect()
+    }
+}
+
+fn named(name: &str) -> MetadataRequestTopic {
+    MetadataRequestTopic { name: Some(name.into()), topic_id: Uuid::nil() }
+}
+
+#[test]
+fn missing_topic_needs_create_only_if_the_broker_would_create_it() {
+    assert_eq!(Fixture::start(false).metadata(vec![named("later")]), [ErrorCode::UnknownTopicOrPartition]);
+    assert_eq!(Fixture::start(true).metadata(vec![named("later")]), [ErrorCode::TopicAuthorizationFailed]);
+}
+
+#[test]
+fn metadata_ignores_duplicates_and_names_beside_ids() {
+    let mut fixture = Fixture::start(false);
+    let rejected = [ErrorCode::TopicAuthorizationFailed];
+    assert_eq!(fixture.metadata(vec![named("hidden"), named("hidden")]), rejected);
+    let request = MetadataRequest { topics: Some(vec![named("hidden")]), ..Default::default() };
+    let topic_id = frame::exchange(&mut fixture.admin, 12, &request).unwrap().topics[0].topic_id;
+    assert_eq!(fixture.metadata(vec![MetadataRequestTopic { name: None, topic_id }, named("a")]), rejected);
+}
