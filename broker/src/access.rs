@@ -99,7 +99,7 @@ impl Access {
         }
     }
 
-    fn may_topic(&self, operation: Operation, name: &ByteString) -> bool {
+    pub(crate) fn may_topic(&self, operation: Operation, name: &ByteString) -> bool {
         self.may(operation, Kind::Topic, name)
     }
 

@@ -8,7 +8,6 @@ use milena_protocol::messages::delete_records::{DeleteRecordsPartitionResult, De
 use milena_protocol::messages::delete_topics::DeletableTopicResult;
 use milena_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsResponseTopic;
 use milena_protocol::messages::list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use milena_protocol::messages::metadata::MetadataResponseTopic;
 use milena_protocol::messages::offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult};
 use milena_protocol::messages::produce::{PartitionProduceResponse, TopicProduceData, TopicProduceResponse};
 use milena_protocol::messages::*;
@@ -180,7 +179,7 @@ impl Guard for DeleteRecordsRequest {
 
 impl Access {
     /// Whether the client may do this to every topic, or to this one.
-    fn may_here_or_everywhere(&self, operation: Operation, name: &ByteString) -> bool {
+    pub(crate) fn may_here_or_everywhere(&self, operation: Operation, name: &ByteString) -> bool {
         self.sees(operation, Kind::Cluster, &CLUSTER) || self.may_topic(operation, name)
     }
 }
@@ -246,30 +245,13 @@ fn refusal(name: Option<ByteString>, topic_id: Uuid) -> DeletableTopicResult {
     DeletableTopicResult { name, topic_id, error_code: TOPIC_REFUSED, error_message: message(TOPIC_REFUSED) }
 }
 
+/// The handler checks the topics, because the checks depend on the metadata image that it reads. The guard only reduces the
+/// authorized operations.
 impl Guard for MetadataRequest {
     fn guard(&mut self, access: &Access) -> Guarded<MetadataResponse> {
-        let is_of_all = self.topics.as_ref().is_none_or(|topics| topics.is_empty() && access.version == 0);
-        let mut uncreated = Vec::new();
-        if let Some(topics) = &mut self.topics
-            && self.allow_auto_topic_creation
-        {
-            let may_exist = |name: &ByteString| {
-                access.image.topic(name).is_some()
-                    || !access.sees(Operation::Describe, Kind::Topic, name)
-                    || access.may_here_or_everywhere(Operation::Create, name)
-            };
-            uncreated = refused(topics, |topic| topic.name.as_ref().is_none_or(may_exist));
-        }
-        let hidden = refused_topics(self, access, is_of_all);
-        // Version 0 takes an empty list for all topics.
-        let is_empty = !is_of_all && self.topics.as_ref().is_some_and(Vec::is_empty) && access.version == 0;
-        let (is_asked, access) = (self.include_topic_authorized_operations, access.clone());
+        let access = access.clone();
         Guarded::then(move |response: &mut MetadataResponse| {
-            if is_empty {
-                response.topics.clear();
-            }
-            response.topics.retain(|topic| !is_of_all || access.shows(topic.name.as_ref()));
-            for topic in response.topics.iter_mut().filter(|_| is_asked) {
+            for topic in &mut response.topics {
                 let name = topic.name.clone().unwrap_or_default();
                 topic.topic_authorized_operations =
                     access.allowed_of(topic.topic_authorized_operations, &name);
@@ -280,32 +262,14 @@ impl Guard for MetadataRequest {
                 response.cluster_authorized_operations =
                     if sees { access.allowed(all, Kind::Cluster, &CLUSTER) } else { 0 };
             }
-            response.topics.extend(hidden.into_iter().chain(uncreated).map(|topic| MetadataResponseTopic {
-                error_code: TOPIC_REFUSED,
-                name: topic.name.or_else(|| (access.version < 12).then(ByteString::new)),
-                topic_id: topic.topic_id,
-                ..Default::default()
-            }));
         })
     }
 }
 
-fn refused_topics(
-    request: &mut MetadataRequest,
-    access: &Access,
-    is_of_all: bool,
-) -> Vec<metadata::MetadataRequestTopic> {
-    let Some(topics) = request.topics.as_mut().filter(|_| !is_of_all) else { return Vec::new() };
-    refused(topics, |topic| {
-        let name = access.name_of(topic.name.as_ref().unwrap_or(&ByteString::new()), topic.topic_id);
-        name.is_none_or(|name| access.may_topic(Operation::Describe, &name))
-    })
-}
-
 impl Access {
-    /// Whether a list of all topics has this one.
-    fn shows(&self, topic: Option<&ByteString>) -> bool {
-        topic.is_none_or(|name| self.sees(Operation::Describe, Kind::Topic, name))
+    /// Whether a list of all topics includes this one.
+    pub(crate) fn lists_topic(&self, name: &ByteString) -> bool {
+        self.sees(Operation::Describe, Kind::Topic, name)
     }
 
     fn allowed_of(&self, operations: i32, topic: &ByteString) -> i32 {
@@ -329,7 +293,9 @@ impl Guard for DescribeTopicPartitionsRequest {
         }
         let access = access.clone();
         Guarded::then(move |response: &mut DescribeTopicPartitionsResponse| {
-            response.topics.retain(|topic| !is_of_all || access.shows(topic.name.as_ref()));
+            response.topics.retain(|topic| {
+                !is_of_all || topic.name.as_ref().is_none_or(|name| access.lists_topic(name))
+            });
             for topic in &mut response.topics {
                 let name = topic.name.clone().unwrap_or_default();
                 topic.topic_authorized_operations =

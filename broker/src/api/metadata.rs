@@ -4,6 +4,8 @@
 //! - Unknown topics are created when the broker allows it (`auto.create.topics.enable`) and so does the request
 //!   (version 4 on). The answer waits for the creation and carries the new topic. Apache Kafka answers
 //!   UNKNOWN_TOPIC_OR_PARTITION at once and creates meanwhile.
+//! - A topic needs Describe: without it a list of all topics omits the topic, and a request that names it gets
+//!   TOPIC_AUTHORIZATION_FAILED. A missing topic also needs Create, but only if the broker would create it.
 //! - Addresses are those of the listener the request came in on. A leader without that listener is
 //!   LISTENER_NOT_FOUND (LEADER_NOT_AVAILABLE below version 6).
 //! - Version 0 leaves replicas that are not alive out and reports REPLICA_NOT_AVAILABLE; later versions name them as
@@ -17,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use milena_core::access::Operation;
 use milena_core::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
@@ -25,6 +28,7 @@ use milena_protocol::messages::metadata::{
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 use rand::seq::IteratorRandom as _;
 
+use crate::access::Access;
 use crate::api::{authorized_operations, create_topics};
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -35,24 +39,40 @@ pub(crate) async fn handle(
     request: MetadataRequest,
 ) -> MetadataResponse {
     broker.suspects.verdict(&broker.quorum).await;
+    let access = Access::of(broker, context, "Metadata");
+    let access = access.as_ref();
+    let may_describe = |name: &ByteString| access.is_none_or(|it| it.may_topic(Operation::Describe, name));
     let topics = match Wanted::of(&request, context.version) {
         Wanted::All => {
             let image = broker.image();
             let view = View { image: &image, context };
-            image.topics().map(|topic| view.topic(topic)).collect()
+            let listed = image.topics().filter(|topic| access.is_none_or(|it| it.lists_topic(&topic.name)));
+            listed.map(|topic| view.topic(topic)).collect()
         }
         Wanted::Ids(ids) => {
             let image = broker.image();
             let view = View { image: &image, context };
-            ids.into_iter().map(|id| view.topic_by_id(id)).collect()
+            let describe = |id: TopicId| match image.topic_by_id(id) {
+                Some(topic) if may_describe(&topic.name) => view.topic(topic),
+                Some(_) => failure(None, id, ErrorCode::TopicAuthorizationFailed),
+                None => failure(None, id, ErrorCode::UnknownTopicId),
+            };
+            ids.into_iter().map(describe).collect()
         }
         Wanted::Names(names) => {
+            let (names, denied): (BTreeSet<_>, BTreeSet<_>) = names.into_iter().partition(may_describe);
             let may_create = request.allow_auto_topic_creation && broker.config.auto_create_topics_enable();
-            let failed =
-                if may_create { create_missing(broker, context, &names).await } else { Failed::new() };
+            let failed = if may_create {
+                create_missing(broker, context, access, &names).await
+            } else {
+                Failed::new()
+            };
             let image = broker.image();
             let view = View { image: &image, context };
-            names.iter().map(|name| view.topic_by_name(name, &failed)).collect()
+            let denied = denied
+                .into_iter()
+                .map(|name| failure(Some(name), TopicId::ZERO, ErrorCode::TopicAuthorizationFailed));
+            names.iter().map(|name| view.topic_by_name(name, &failed)).chain(denied).collect()
         }
         Wanted::Nonsense => return invalid(&request),
     };
@@ -66,9 +86,8 @@ fn respond(
     mut topics: Vec<MetadataResponseTopic>,
 ) -> MetadataResponse {
     if request.include_topic_authorized_operations {
-        let is_known =
-            |topic: &&mut MetadataResponseTopic| topic.error_code != ErrorCode::UnknownTopicId.code();
-        for topic in topics.iter_mut().filter(is_known) {
+        let omitted = [ErrorCode::UnknownTopicId.code(), ErrorCode::TopicAuthorizationFailed.code()];
+        for topic in topics.iter_mut().filter(|topic| !omitted.contains(&topic.error_code)) {
             topic.topic_authorized_operations = authorized_operations::TOPIC;
         }
     }
@@ -144,6 +163,10 @@ fn invalid(request: &MetadataRequest) -> MetadataResponse {
     MetadataResponse { topics, ..Default::default() }
 }
 
+fn failure(name: Option<ByteString>, id: TopicId, error: ErrorCode) -> MetadataResponseTopic {
+    MetadataResponseTopic { error_code: error.code(), name, topic_id: id.0, ..Default::default() }
+}
+
 /// Topics that could not be created, with the reason.
 type Failed = BTreeMap<ByteString, ErrorCode>;
 
@@ -151,15 +174,22 @@ type Failed = BTreeMap<ByteString, ErrorCode>;
 async fn create_missing(
     broker: &Arc<Broker>,
     context: &RequestContext,
+    access: Option<&Access>,
     names: &BTreeSet<ByteString>,
 ) -> Failed {
     let image = broker.image();
-    let missing: Vec<_> = names.iter().filter(|name| image.topic(name).is_none()).cloned().collect();
+    let (missing, denied): (Vec<_>, Vec<_>) = names
+        .iter()
+        .filter(|name| image.topic(name).is_none())
+        .cloned()
+        .partition(|name| access.is_none_or(|it| it.may_here_or_everywhere(Operation::Create, name)));
     drop(image);
-    if missing.is_empty() {
-        return Failed::new();
+    let mut failed: Failed =
+        denied.into_iter().map(|name| (name, ErrorCode::TopicAuthorizationFailed)).collect();
+    if !missing.is_empty() {
+        failed.extend(create_topics::auto_create(broker, context, missing).await);
     }
-    create_topics::auto_create(broker, context, missing).await.into_iter().collect()
+    failed
 }
 
 /// The image as one listener's clients see it.
@@ -180,19 +210,7 @@ impl View<'_> {
             }
             None => ErrorCode::UnknownTopicOrPartition,
         };
-        MetadataResponseTopic { error_code: error.code(), name: Some(name.clone()), ..Default::default() }
-    }
-
-    fn topic_by_id(&self, id: TopicId) -> MetadataResponseTopic {
-        match self.image.topic_by_id(id) {
-            Some(topic) => self.topic(topic),
-            None => MetadataResponseTopic {
-                error_code: ErrorCode::UnknownTopicId.code(),
-                name: None,
-                topic_id: id.0,
-                ..Default::default()
-            },
-        }
+        failure(Some(name.clone()), TopicId::ZERO, error)
     }
 
     fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
