@@ -75,3 +75,24 @@ fn metadata_ignores_duplicates_and_names_beside_ids() {
     let topic_id = frame::exchange(&mut fixture.admin, 12, &request).unwrap().topics[0].topic_id;
     assert_eq!(fixture.metadata(vec![MetadataRequestTopic { name: None, topic_id }, named("a")]), rejected);
 }
+
+#[test]
+fn pages_and_cursors_omit_topics_that_the_client_may_not_describe() {
+    use describe_topic_partitions::{RequestCursor, TopicRequest};
+    let mut fixture = Fixture::start(false);
+    let mut page = |names: &[&str], cursor: Option<&str>| {
+        let request = DescribeTopicPartitionsRequest {
+            topics: names.iter().map(|name| TopicRequest { name: (*name).into() }).collect(),
+            response_partition_limit: 1,
+            cursor: cursor.map(|name| RequestCursor { topic_name: name.into(), partition_index: 0 }),
+        };
+        let response = frame::exchange(&mut fixture.alice, 0, &request).unwrap();
+        let topics = response.topics.into_iter().map(|it| format!("{}:{}", it.name.unwrap(), it.error_code));
+        let next = response.next_cursor.map(|cursor| format!("next:{}", cursor.topic_name));
+        topics.chain(next).collect::<Vec<_>>()
+    };
+    assert_eq!(page(&[], None), ["a:0", "next:z"]);
+    assert_eq!(page(&[], Some("b")), ["z:0"]);
+    assert_eq!(page(&["hidden", "hidden", "z"], Some("hidden")), ["z:0", "hidden:29"]);
+    assert_eq!(page(&["hidden", "z"], Some("z")), ["z:0"]);
+}
