@@ -6,7 +6,6 @@ use milena_protocol::messages::create_partitions::CreatePartitionsTopicResult;
 use milena_protocol::messages::create_topics::CreatableTopicResult;
 use milena_protocol::messages::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use milena_protocol::messages::delete_topics::DeletableTopicResult;
-use milena_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsResponseTopic;
 use milena_protocol::messages::list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use milena_protocol::messages::offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult};
 use milena_protocol::messages::produce::{PartitionProduceResponse, TopicProduceData, TopicProduceResponse};
@@ -277,31 +276,16 @@ impl Access {
     }
 }
 
+/// The handler checks the topics, because pages and cursors may only count those that the client may describe.
 impl Guard for DescribeTopicPartitionsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DescribeTopicPartitionsResponse> {
-        let is_of_all = self.topics.is_empty();
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.name));
-        let hidden = refused.into_iter().map(|topic| DescribeTopicPartitionsResponseTopic {
-            error_code: TOPIC_REFUSED,
-            name: Some(topic.name),
-            topic_authorized_operations: OMITTED,
-            ..Default::default()
-        });
-        if !is_of_all && self.topics.is_empty() {
-            let topics = hidden.collect();
-            return Guarded::Refused(DescribeTopicPartitionsResponse { topics, ..Default::default() });
-        }
         let access = access.clone();
         Guarded::then(move |response: &mut DescribeTopicPartitionsResponse| {
-            response.topics.retain(|topic| {
-                !is_of_all || topic.name.as_ref().is_none_or(|name| access.lists_topic(name))
-            });
             for topic in &mut response.topics {
                 let name = topic.name.clone().unwrap_or_default();
                 topic.topic_authorized_operations =
                     access.allowed_of(topic.topic_authorized_operations, &name);
             }
-            response.topics.extend(hidden);
         })
     }
 }

@@ -4,12 +4,15 @@
 //! - A page holds at most `response_partition_limit` partitions, bounded by `max.request.partition.size.limit`; the
 //!   cursor of the answer names the first partition of the next page.
 //! - The cursor of a request skips everything before it; it names one of the wanted topics.
+//! - Pages and cursors contain only topics that the client may describe. Other topics that it names are
+//!   TOPIC_AUTHORIZATION_FAILED.
 //! - Unknown topics are UNKNOWN_TOPIC_OR_PARTITION, impossible names INVALID_TOPIC_EXCEPTION.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use milena_core::access::Operation;
 use milena_core::config::broker::server;
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage, topic_name};
 use milena_protocol::messages::describe_topic_partitions::{
@@ -19,6 +22,7 @@ use milena_protocol::messages::describe_topic_partitions::{
 };
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex};
 
+use crate::access::Access;
 use crate::api::authorized_operations;
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -31,16 +35,33 @@ pub(crate) async fn handle(
     let most = broker.config.properties.int(&server::MAX_REQUEST_PARTITION_SIZE_LIMIT);
     let limit = request.response_partition_limit.clamp(1, most.max(1));
     if request.cursor.as_ref().is_some_and(|cursor| !is_valid(cursor, &request.topics)) {
-        let refused = |topic: TopicRequest| DescribeTopicPartitionsResponseTopic {
-            topic_authorized_operations: authorized_operations::OMITTED,
-            ..failed(topic.name, ErrorCode::InvalidRequest)
-        };
-        let topics = request.topics.into_iter().map(refused).collect();
-        return DescribeTopicPartitionsResponse { topics, ..Default::default() };
+        let topics = request.topics.into_iter().map(|topic| rejected(topic.name, ErrorCode::InvalidRequest));
+        return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
-    let names: BTreeSet<ByteString> = request.topics.into_iter().map(|topic| topic.name).collect();
-    let image = broker.image();
-    page(&image, &context.listener.name, names, request.cursor, limit)
+    let (image, access) = (broker.image(), Access::of(broker, context, "DescribeTopicPartitions"));
+    let (access, cursor) = (access.as_ref(), request.cursor.as_ref());
+    let start = cursor.map_or("", |cursor| &*cursor.topic_name);
+    if request.topics.is_empty() {
+        let names = image.topics_from(start).map(|topic| topic.name.clone());
+        let listed = names.filter(|name| access.is_none_or(|it| it.lists_topic(name)));
+        return page(&image, &context.listener.name, listed, cursor, limit);
+    }
+    let names: BTreeSet<ByteString> =
+        request.topics.into_iter().map(|topic| topic.name).filter(|name| &**name >= start).collect();
+    let (allowed, denied): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| access.is_none_or(|it| it.may_topic(Operation::Describe, name)));
+    let mut response = page(&image, &context.listener.name, allowed, cursor, limit);
+    response
+        .topics
+        .extend(denied.into_iter().map(|name| rejected(name, ErrorCode::TopicAuthorizationFailed)));
+    response
+}
+
+fn rejected(name: ByteString, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic {
+        topic_authorized_operations: authorized_operations::OMITTED,
+        ..failed(name, error)
+    }
 }
 
 /// A cursor names one of the topics that are asked for.
@@ -49,23 +70,18 @@ fn is_valid(cursor: &RequestCursor, topics: &[TopicRequest]) -> bool {
     is_wanted && cursor.partition_index >= 0
 }
 
-/// One page of `names`, or of all topics where that is empty.
+/// The first page of `names`, which are sorted and do not precede the cursor.
 fn page(
     image: &MetadataImage,
     listener: &str,
-    names: BTreeSet<ByteString>,
-    cursor: Option<RequestCursor>,
+    names: impl IntoIterator<Item = ByteString>,
+    cursor: Option<&RequestCursor>,
     limit: i32,
 ) -> DescribeTopicPartitionsResponse {
-    let all = names.is_empty();
-    let start = cursor.as_ref().map_or("", |cursor| &*cursor.topic_name);
-    let existing = image.topics_from(start).map(|topic| topic.name.clone()).take_while(|_| all);
-    let names = existing.chain(names.into_iter().filter(|name| &**name >= start));
     let mut response = DescribeTopicPartitionsResponse::default();
     let mut left = limit;
     for name in names {
-        let first =
-            cursor.as_ref().filter(|cursor| cursor.topic_name == name).map_or(0, |c| c.partition_index);
+        let first = cursor.filter(|cursor| cursor.topic_name == name).map_or(0, |c| c.partition_index);
         if left == 0 {
             response.next_cursor = Some(ResponseCursor { topic_name: name, partition_index: first });
             break;
@@ -177,11 +193,12 @@ mod tests {
 
     fn pages(names: &[&str], limit: i32) -> Vec<Vec<(String, usize)>> {
         let image = image();
-        let names: BTreeSet<ByteString> = names.iter().map(|name| ByteString::from(*name)).collect();
         let mut pages = Vec::new();
-        let mut cursor = None;
+        let mut cursor: Option<RequestCursor> = None;
         loop {
-            let answer = page(&image, "PLAINTEXT", names.clone(), cursor, limit);
+            let start = cursor.as_ref().map_or("", |cursor| &*cursor.topic_name);
+            let rest = names.iter().filter(|name| **name >= start).map(|name| ByteString::from(*name));
+            let answer = page(&image, "PLAINTEXT", rest, cursor.as_ref(), limit);
             let topic = |topic: &DescribeTopicPartitionsResponseTopic| {
                 (topic.name.clone().unwrap().to_string(), topic.partitions.len())
             };
@@ -201,9 +218,10 @@ mod tests {
 
     #[test]
     fn pages_hold_as_many_partitions_as_asked_for_and_miss_none() {
-        assert_eq!(pages(&[], 100), owned(&[&[("a", 3), ("b", 2), ("c", 1)]]));
-        assert_eq!(pages(&[], 2), owned(&[&[("a", 2)], &[("a", 1), ("b", 1)], &[("b", 1), ("c", 1)]]));
-        assert_eq!(pages(&[], 3), owned(&[&[("a", 3)], &[("b", 2), ("c", 1)]]));
-        assert_eq!(pages(&["c", "a", "nope"], 3), owned(&[&[("a", 3)], &[("c", 1), ("nope", 0)]]));
+        let all = ["a", "b", "c"];
+        assert_eq!(pages(&all, 100), owned(&[&[("a", 3), ("b", 2), ("c", 1)]]));
+        assert_eq!(pages(&all, 2), owned(&[&[("a", 2)], &[("a", 1), ("b", 1)], &[("b", 1), ("c", 1)]]));
+        assert_eq!(pages(&all, 3), owned(&[&[("a", 3)], &[("b", 2), ("c", 1)]]));
+        assert_eq!(pages(&["a", "c", "nope"], 3), owned(&[&[("a", 3)], &[("c", 1), ("nope", 0)]]));
     }
 }
