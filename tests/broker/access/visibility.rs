@@ -96,3 +96,30 @@ fn pages_and_cursors_omit_topics_that_the_client_may_not_describe() {
     assert_eq!(page(&["hidden", "hidden", "z"], Some("hidden")), ["z:0", "hidden:29"]);
     assert_eq!(page(&["hidden", "z"], Some("z")), ["z:0"]);
 }
+
+#[test]
+fn group_that_is_named_twice_does_not_reveal_offsets_of_hidden_topics() {
+    let mut fixture = Fixture::start(false);
+    let topics = ["a", "hidden"].map(|name| offset_commit::OffsetCommitRequestTopic {
+        name: name.into(),
+        partitions: vec![Default::default()],
+        ..Default::default()
+    });
+    let commit =
+        OffsetCommitRequest { group_id: "readers".into(), topics: topics.into(), ..Default::default() };
+    let find = FindCoordinatorRequest { key: "readers".into(), ..Default::default() };
+    eventually("committed offsets", PATIENCE, || {
+        frame::exchange(&mut fixture.admin, 3, &find).unwrap();
+        let response = frame::exchange(&mut fixture.admin, 8, &commit).unwrap();
+        response.topics.iter().all(|topic| topic.partitions[0].error_code == 0).then_some(())
+    });
+    let groups = [None, Some(Vec::new())].map(|topics| offset_fetch::OffsetFetchRequestGroup {
+        group_id: "readers".into(),
+        topics,
+        ..Default::default()
+    });
+    let request = OffsetFetchRequest { groups: groups.into(), ..Default::default() };
+    let response = frame::exchange(&mut fixture.alice, 8, &request).unwrap();
+    let topics = response.groups.iter().flat_map(|group| &group.topics);
+    assert_eq!(topics.map(|topic| &*topic.name).collect::<Vec<_>>(), ["a"]);
+}
