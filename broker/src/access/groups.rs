@@ -1,5 +1,7 @@
 //! Requests about groups: membership, offsets, their descriptions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytestring::ByteString;
 use milena_core::access::{CLUSTER, Kind, Operation};
 use milena_protocol::messages::delete_groups::DeletableGroupResult;
@@ -224,7 +226,10 @@ fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Offse
 }
 
 fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
-    let mut of_groups = Vec::new();
+    // The handler answers only the first entry of each group.
+    let mut seen = BTreeSet::new();
+    request.groups.retain(|group| seen.insert(group.group_id.clone()));
+    let mut of_groups = BTreeMap::new();
     let refused_groups =
         refused(&mut request.groups, |group| access.may_group(Operation::Describe, &group.group_id));
     for group in &mut request.groups {
@@ -248,19 +253,14 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Off
                 })
                 .collect(),
         });
-        of_groups.push((group.group_id.clone(), topics.collect::<Vec<_>>()));
+        of_groups.insert(group.group_id.clone(), topics.collect::<Vec<_>>());
     }
     let access = access.clone();
     Guarded::then(move |response: &mut OffsetFetchResponse| {
         for group in &mut response.groups {
-            match of_groups.iter_mut().find(|(id, _)| *id == group.group_id) {
-                Some((_, refused)) => group.topics.append(refused),
-                // All topics were asked for.
-                None => group.topics.retain(|topic| {
-                    let name = access.name_of(&topic.name, topic.topic_id);
-                    name.is_none_or(|name| access.sees(Operation::Describe, Kind::Topic, &name))
-                }),
-            }
+            // The handler sets the name in every version, except for an unknown id.
+            group.topics.retain(|topic| topic.name.is_empty() || access.lists_topic(&topic.name));
+            group.topics.extend(of_groups.remove(&group.group_id).unwrap_or_default());
         }
         response.groups.extend(refused_groups.into_iter().map(|group| OffsetFetchResponseGroup {
             group_id: group.group_id,
