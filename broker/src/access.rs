@@ -195,3 +195,6 @@ fn message(code: i16) -> Option<ByteString> {
     };
     Some(ByteString::from_static(what))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! A handler can see newer metadata than its guard, so a guard must not pass a topic id that it cannot resolve.
+
+use milena_core::config::SecurityProtocol;
+use milena_protocol::messages::*;
+
+use super::*;
+use crate::config::Listener;
+use crate::request::{Origin, Turn};
+
+const UNKNOWN: Uuid = Uuid::from_u128(7);
+
+/// A client in a cluster without topics and ACLs, where everything without an ACL is allowed if `is_open`.
+fn access(is_open: bool) -> Access {
+    let listener = Listener {
+        name: "PLAINTEXT".to_owned(),
+        bind_host: String::new(),
+        port: 0,
+        advertised_host: String::new(),
+        advertised_port: 0,
+        is_controller: false,
+        protocol: SecurityProtocol::Plaintext,
+    };
+    let address = IpAddr::from([127, 0, 0, 1]);
+    let origin = Origin::new((address, 0).into(), Arc::new(listener));
+    Access {
+        settings: Some(Arc::new(AccessSettings { is_open_without_rules: is_open, ..Default::default() })),
+        image: Arc::default(),
+        principal: "User:alice".into(),
+        address,
+        version: 10,
+        is_at_controller: false,
+        audit: AuditLog::default(),
+        context: RequestContext::new(&origin, (10, ByteString::new()), Turn::default()),
+        request: "Test",
+    }
+}
+
+/// The response that the guard makes of `empty`, which stands for the response of the handler.
+fn respond<R: Guard>(request: &mut R, access: &Access, mut empty: R::Response) -> R::Response {
+    match request.guard(access) {
+        Guarded::Refused(response) => return response,
+        Guarded::Go(Some(finish)) => finish(&mut empty),
+        Guarded::Go(None) | Guarded::Last(_) => {}
+    }
+    empty
+}
+
+#[test]
+fn unknown_topic_id_does_not_reach_produce() {
+    let partition_data = vec![Default::default()];
+    let topic = produce::TopicProduceData { topic_id: UNKNOWN, partition_data, ..Default::default() };
+    let mut request = ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() };
+    let response = respond(&mut request, &access(true), ProduceResponse::default());
+    assert!(request.topic_data.is_empty());
+    assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::UnknownTopicId.code());
+}
+
+#[test]
+fn unknown_topic_id_does_not_reach_delete_topics() {
+    let topics = vec![delete_topics::DeleteTopicState { name: None, topic_id: UNKNOWN }];
+    let mut request = DeleteTopicsRequest { topics, ..Default::default() };
+    let response = respond(&mut request, &access(false), DeleteTopicsResponse::default());
+    assert!(request.topics.is_empty());
+    assert_eq!(response.responses[0].error_code, ErrorCode::UnknownTopicId.code());
+}
+
+#[test]
+fn unknown_topic_id_does_not_reach_offset_commit() {
+    let partitions = vec![Default::default()];
+    let topic =
+        offset_commit::OffsetCommitRequestTopic { topic_id: UNKNOWN, partitions, ..Default::default() };
+    let mut request =
+        OffsetCommitRequest { group_id: "readers".into(), topics: vec![topic], ..Default::default() };
+    let response = respond(&mut request, &access(true), OffsetCommitResponse::default());
+    assert!(request.topics.is_empty());
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::UnknownTopicId.code());
+}
+
+/// The handlers of Fetch, ShareFetch and ShareAcknowledge call this check for each partition.
+#[test]
+fn unknown_topic_id_is_not_readable() {
+    assert!(!access(true).may_read(&ByteString::new(), UNKNOWN));
+}
