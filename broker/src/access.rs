@@ -2,7 +2,8 @@
 //!
 //! Every API of the protocol table says here what it needs ([`Guard`]); there is none without. What a client may not touch is
 //! taken out of its request before the handler sees it, and answered as refused. Permission is judged before existence, so that
-//! a topic that is hidden looks like one that is not there.
+//! a topic that is hidden looks like one that is not there. Handlers whose topics depend on a session, a page or the metadata
+//! image (Fetch, ShareFetch, ShareAcknowledge, Metadata, DescribeTopicPartitions) check each topic themselves.
 //!
 //! The controller judges what brokers forward, by the principal of the client. What this process asks of itself is allowed.
 //!
@@ -122,17 +123,28 @@ impl Access {
         self.image.rules().allows_any(who, operation, Kind::Topic) || settings.is_open_without_rules
     }
 
-    /// The name of a topic that is named by its id, or else as it is.
-    fn name_of(&self, name: &ByteString, id: Uuid) -> Option<ByteString> {
-        if id == Uuid::nil() {
-            return Some(name.clone()).filter(|name| !name.is_empty());
+    /// Checks an operation on a topic that is given by `id`, or by `name` if the id is nil.
+    ///
+    /// An unknown id is rejected here, because the handler may see newer metadata and would then use the topic unchecked.
+    pub(crate) fn check_topic(
+        &self,
+        operation: Operation,
+        name: &ByteString,
+        id: Uuid,
+    ) -> Result<(), ErrorCode> {
+        let name = if id.is_nil() {
+            name
+        } else if let Some(topic) = self.image.topic_by_id(TopicId(id)) {
+            &topic.name
+        } else {
+            return if self.settings.is_some() { Err(ErrorCode::UnknownTopicId) } else { Ok(()) };
+        };
+        // No topic has an empty name, and the handler has its own error for it.
+        if name.is_empty() || self.may_topic(operation, name) {
+            Ok(())
+        } else {
+            Err(ErrorCode::TopicAuthorizationFailed)
         }
-        self.image.topic_by_id(TopicId(id)).map(|topic| topic.name.clone())
-    }
-
-    /// Whether a topic may be read, by what a fetch calls it. One that nobody knows is left to the partitions.
-    pub(crate) fn may_read(&self, name: &ByteString, id: Uuid) -> bool {
-        self.name_of(name, id).is_none_or(|name| self.may_topic(Operation::Read, &name))
     }
 
     /// Of the operations in a bit set, those that are allowed.
@@ -178,6 +190,18 @@ fn refused<T>(items: &mut Vec<T>, mut may: impl FnMut(&T) -> bool) -> Vec<T> {
     let (allowed, refused) = std::mem::take(items).into_iter().partition(|item| may(item));
     *items = allowed;
     refused
+}
+
+/// Removes the items that fail `check`, and returns each with its error code.
+fn rejected<T>(items: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
+    let mut rejected = Vec::new();
+    for item in std::mem::take(items) {
+        match check(&item) {
+            Ok(()) => items.push(item),
+            Err(code) => rejected.push((item, code.code())),
+        }
+    }
+    rejected
 }
 
 const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed.code();

@@ -17,7 +17,7 @@ use milena_protocol::messages::*;
 
 use super::{
     Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, message,
-    refused,
+    refused, rejected,
 };
 
 /// Requests of members, which read for the group.
@@ -145,9 +145,11 @@ impl Guard for OffsetCommitRequest {
             let topics = topics.map(|topic| answer(topic, GROUP_REFUSED)).collect();
             return Guarded::Refused(OffsetCommitResponse { topics, ..Default::default() });
         }
-        let refused = refused(&mut self.topics, |topic| access.may_read(&topic.name, topic.topic_id));
+        let refused = rejected(&mut self.topics, |topic| {
+            access.check_topic(Operation::Read, &topic.name, topic.topic_id)
+        });
         Guarded::then(move |response: &mut OffsetCommitResponse| {
-            response.topics.extend(refused.into_iter().map(|topic| answer(topic, TOPIC_REFUSED)));
+            response.topics.extend(refused.into_iter().map(|(topic, code)| answer(topic, code)));
         })
     }
 }
@@ -234,11 +236,9 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Off
         refused(&mut request.groups, |group| access.may_group(Operation::Describe, &group.group_id));
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
-        let may = |topic: &offset_fetch::OffsetFetchRequestTopics| {
-            let name = access.name_of(&topic.name, topic.topic_id);
-            name.is_none_or(|name| access.may_topic(Operation::Describe, &name))
-        };
-        let topics = refused(topics, may).into_iter().map(|topic| OffsetFetchResponseTopics {
+        let topics =
+            rejected(topics, |topic| access.check_topic(Operation::Describe, &topic.name, topic.topic_id));
+        let topics = topics.into_iter().map(|(topic, error_code)| OffsetFetchResponseTopics {
             name: topic.name,
             topic_id: topic.topic_id,
             partitions: topic
@@ -249,7 +249,7 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Off
                     committed_offset: -1,
                     committed_leader_epoch: -1,
                     metadata: Some(ByteString::new()),
-                    error_code: TOPIC_REFUSED,
+                    error_code,
                 })
                 .collect(),
         });

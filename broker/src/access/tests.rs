@@ -79,5 +79,6 @@ fn unknown_topic_id_does_not_reach_offset_commit() {
 /// The handlers of Fetch, ShareFetch and ShareAcknowledge call this check for each partition.
 #[test]
 fn unknown_topic_id_is_not_readable() {
-    assert!(!access(true).may_read(&ByteString::new(), UNKNOWN));
+    let checked = access(true).check_topic(Operation::Read, &ByteString::new(), UNKNOWN);
+    assert_eq!(checked, Err(ErrorCode::UnknownTopicId));
 }

@@ -10,9 +10,9 @@ use milena_protocol::messages::list_offsets::{ListOffsetsPartitionResponse, List
 use milena_protocol::messages::offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult};
 use milena_protocol::messages::produce::{PartitionProduceResponse, TopicProduceData, TopicProduceResponse};
 use milena_protocol::messages::*;
-use milena_protocol::{Records, TopicId, Uuid};
+use milena_protocol::{ErrorCode, Records, TopicId, Uuid};
 
-use super::{Access, CLUSTER_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, message, refused};
+use super::{Access, CLUSTER_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused, rejected};
 
 /// What stands for operations that nobody asked for.
 const OMITTED: i32 = i32::MIN;
@@ -21,19 +21,17 @@ impl Guard for ProduceRequest {
     fn guard(&mut self, access: &Access) -> Guarded<ProduceResponse> {
         let may_transact =
             self.transactional_id.as_ref().is_none_or(|id| access.may_transaction(Operation::Write, id));
-        let may = |topic: &TopicProduceData| {
-            let name = access.name_of(&topic.name, topic.topic_id);
-            may_transact && name.is_none_or(|name| access.may_topic(Operation::Write, &name))
-        };
-        let refused = refused(&mut self.topic_data, may);
+        let refused = rejected(&mut self.topic_data, |topic: &TopicProduceData| match may_transact {
+            true => access.check_topic(Operation::Write, &topic.name, topic.topic_id),
+            false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+        });
         if refused.is_empty() {
             return Guarded::Go(None);
         }
         if self.acks == 0 {
             return Guarded::Last("a record that asks for no answer was refused".to_owned());
         }
-        let error_code = if may_transact { TOPIC_REFUSED } else { TRANSACTION_REFUSED };
-        let responses = refused.into_iter().map(move |topic| TopicProduceResponse {
+        let responses = refused.into_iter().map(|(topic, error_code)| TopicProduceResponse {
             name: topic.name,
             topic_id: topic.topic_id,
             partition_responses: topic
@@ -225,23 +223,28 @@ impl Guard for DeleteTopicsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DeleteTopicsResponse> {
         let named =
             refused(&mut self.topic_names, |name| access.may_here_or_everywhere(Operation::Delete, name));
-        let mut responses: Vec<_> = named.into_iter().map(|name| refusal(Some(name), Uuid::nil())).collect();
-        let may = |topic: &delete_topics::DeleteTopicState| {
-            let name = access.name_of(topic.name.as_ref().unwrap_or(&ByteString::new()), topic.topic_id);
-            name.is_none_or(|name| access.may_here_or_everywhere(Operation::Delete, &name))
+        let mut responses: Vec<_> =
+            named.into_iter().map(|name| refusal(Some(name), Uuid::nil(), TOPIC_REFUSED)).collect();
+        let may_delete_all = access.sees(Operation::Delete, Kind::Cluster, &CLUSTER);
+        let check = |topic: &delete_topics::DeleteTopicState| match may_delete_all {
+            true => Ok(()),
+            false => {
+                access.check_topic(Operation::Delete, &topic.name.clone().unwrap_or_default(), topic.topic_id)
+            }
         };
-        for topic in refused(&mut self.topics, may) {
+        for (topic, error_code) in rejected(&mut self.topics, check) {
             // Who may not see a topic does not learn its name.
             let known = access.image.topic_by_id(TopicId(topic.topic_id)).map(|topic| topic.name.clone());
             let seen = known.filter(|name| access.sees(Operation::Describe, Kind::Topic, name));
-            responses.push(refusal(topic.name.or(seen), topic.topic_id));
+            responses.push(refusal(topic.name.or(seen), topic.topic_id, error_code));
         }
         Guarded::then(|response: &mut DeleteTopicsResponse| response.responses.extend(responses))
     }
 }
 
-fn refusal(name: Option<ByteString>, topic_id: Uuid) -> DeletableTopicResult {
-    DeletableTopicResult { name, topic_id, error_code: TOPIC_REFUSED, error_message: message(TOPIC_REFUSED) }
+fn refusal(name: Option<ByteString>, topic_id: Uuid, error_code: i16) -> DeletableTopicResult {
+    let error_message = message(TOPIC_REFUSED).filter(|_| error_code == TOPIC_REFUSED);
+    DeletableTopicResult { name, topic_id, error_code, error_message }
 }
 
 /// The handler checks the topics, because the checks depend on the metadata image that it reads. The guard only reduces the

@@ -21,6 +21,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_core::access::Operation;
 use milena_core::config::broker::server;
 use milena_core::metadata::MetadataImage;
 use milena_core::session::{Finished, PartitionKey, Turn, Wanted as Asked};
@@ -116,10 +117,11 @@ impl<'a> Fetch<'a> {
         let replica_id = session::replica_id(context.version, request);
         let is_follower = replica_id >= 0;
         let access = Access::of(broker, context, "Fetch").filter(|_| !is_follower);
-        let found = |wanted: &Asked| {
+        let found = |wanted: &Asked| -> Result<Arc<Partition>, ErrorCode> {
             let PartitionKey { topic, topic_id, partition } = &wanted.key;
-            if access.as_ref().is_some_and(|access| !access.may_read(topic, topic_id.0)) {
-                return Err(ErrorCode::TopicAuthorizationFailed);
+            if let Some(access) = &access {
+                let checked = access.check_topic(Operation::Read, topic, topic_id.0);
+                checked.map_err(|code| gone(broker, wanted, code))?;
             }
             match context.version {
                 13.. => {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use milena_core::access::Operation;
 use milena_core::config::broker::server::FETCH_MAX_BYTES;
 use milena_core::controller::Refusal;
 use milena_core::group::{ModernType, Partitions, TopicPartition, of_topic};
@@ -68,17 +69,20 @@ async fn share_fetch(
         wanted.clear();
     }
     let access = Access::of(broker, context, "ShareFetch");
-    let (wanted, forbidden): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|it| may_read(access.as_ref(), it));
+    let mut rejected = Vec::new();
+    wanted.retain(|partition| {
+        let error = check_read(access.as_ref(), partition).err();
+        rejected.extend(error.map(|code| (*partition, code)));
+        error.is_none()
+    });
     let acquisition_lock_timeout_ms = fetch.settings.lock_ms;
     let acknowledged = acknowledge(broker, access.as_ref(), &session, named, request.is_renew_ack);
     let (mut results, fetched) = join(acknowledged, broker.shares.fetch(fetch, &wanted)).await;
     if epoch == CLOSING_EPOCH {
         broker.shares.close(&session);
     }
-    let forbidden =
-        forbidden.into_iter().map(|partition| (partition, Err(ErrorCode::TopicAuthorizationFailed)));
-    for (partition, fetched) in fetched.into_iter().chain(forbidden) {
+    let rejected = rejected.into_iter().map(|(partition, code)| (partition, Err(code)));
+    for (partition, fetched) in fetched.into_iter().chain(rejected) {
         let data = results.entry(partition).or_default();
         match fetched {
             Ok(Delivery { batches, acquired }) => {
@@ -122,8 +126,8 @@ fn fetch_of(broker: &Broker, context: &RequestContext, request: &Request, sessio
     }
 }
 
-fn may_read(access: Option<&Access>, (topic, _): &TopicPartition) -> bool {
-    access.is_none_or(|access| access.may_read(&ByteString::new(), topic.0))
+fn check_read(access: Option<&Access>, (topic, _): &TopicPartition) -> Result<(), ErrorCode> {
+    access.map_or(Ok(()), |access| access.check_topic(Operation::Read, &ByteString::new(), topic.0))
 }
 
 /// Takes the acknowledgements before its first await, and resolves when they are stored.
@@ -135,9 +139,9 @@ pub(super) async fn acknowledge(
     may_renew: bool,
 ) -> Results {
     let all = named.into_iter().map(|(partition, batches)| {
-        let taken = (!batches.is_empty()).then(|| match may_read(access, &partition) {
-            true => broker.shares.acknowledge(session, partition, &batches, may_renew),
-            false => Err(ErrorCode::TopicAuthorizationFailed),
+        let taken = (!batches.is_empty()).then(|| match check_read(access, &partition) {
+            Ok(()) => broker.shares.acknowledge(session, partition, &batches, may_renew),
+            Err(code) => Err(code),
         });
         async move {
             let error = match taken {
