@@ -5,12 +5,15 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
+use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::messages::{ApiVersionsRequest, FindCoordinatorRequest, ProduceResponse};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_protocol::messages::{
+    ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, ProduceResponse,
+};
+use milena_tests::{Flavor, TestBroker, TestCluster, eventually, frame};
 
 use crate::PATIENCE;
 use crate::crash::{PARTITIONS, TOPIC, read, write};
@@ -138,6 +141,36 @@ fn requests_refusals_and_groups_are_counted() {
     assert_eq!(grown("milena_groups", "Empty"), 1);
     assert!(after.sum("milena_fsync_time_seconds_count", "") > 0, "the metadata log is durable");
     assert_eq!(after.sum("milena_broker_state", ""), 3);
+}
+
+/// OffsetCommit stores any number, as in Kafka.
+#[test]
+fn extreme_committed_offsets_do_not_overflow_lags_and_sums() {
+    let settings = [("offsets.topic.replication.factor", "1"), ("num.partitions", "3")];
+    let cluster = TestCluster::start(1, &settings).unwrap();
+    let node = cluster.node(1);
+    let topics = Some(vec![MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() }]);
+    node.ask(12, &MetadataRequest { topics, ..Default::default() }).unwrap();
+    let partitions = (0..).zip([i64::MAX, i64::MAX, i64::MIN]).map(|(partition_index, committed_offset)| {
+        OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
+    });
+    let topic = OffsetCommitRequestTopic {
+        name: TOPIC.into(),
+        partitions: partitions.collect(),
+        ..Default::default()
+    };
+    let request = OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
+    eventually("committed offsets", PATIENCE, || {
+        node.ask(3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() }).unwrap();
+        node.ask(8, &request).unwrap().topics[0].partitions.iter().all(|it| it.error_code == 0).then_some(())
+    });
+    let page = eventually("metrics of the group", PATIENCE, || {
+        let page = node.page("/metrics/kafka-exporter").unwrap().1;
+        page.contains("kafka_consumergroup_lag{").then_some(Page(page))
+    });
+    let values = |name: &str| page.samples(name).map(|(_, value)| value).collect::<Vec<_>>();
+    assert_eq!(values("kafka_consumergroup_lag"), [0.0, 0.0]);
+    assert_eq!(values("kafka_consumergroup_current_offset_sum"), [i64::MAX as f64]);
 }
 
 fn bytes_on_disk(broker: &TestBroker) -> u64 {
