@@ -94,10 +94,13 @@ fn write_groups(groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
     let topics = || groups.offsets.chunk_by(|a, b| a.group == b.group && a.topic == b.topic);
     let sums = |of: fn(&super::groups::Committed) -> i64| {
         topics().map(move |rows| {
-            ([(GROUP, &*rows[0].group), ("topic", &*rows[0].topic)], rows.iter().map(of).sum())
+            (
+                [(GROUP, &*rows[0].group), ("topic", &*rows[0].topic)],
+                rows.iter().map(of).fold(0, i64::saturating_add),
+            )
         })
     };
-    page.gauges(OFFSETS, sums(|row| row.offset.0))?;
+    page.gauges(OFFSETS, sums(|row| row.offset.0.max(0)))?;
     page.gauges(LAGS, sums(|row| row.lag().unwrap_or_default()))
 }
 

@@ -52,9 +52,9 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    /// Never below 0: the end may be some seconds old.
+    /// Never below 0: the end may be some seconds old. Clients read a negative offset as "not committed", so it has no lag.
     pub(super) fn lag(&self) -> Option<i64> {
-        self.end.map(|end| (end.0 - self.offset.0).max(0))
+        self.end.filter(|_| self.offset >= Offset::ZERO).map(|end| (end - self.offset).max(0))
     }
 }
 
