@@ -1,19 +1,28 @@
-//! Brokers open what earlier versions wrote: topics, every record, and the offsets of groups. `tests/released/README.md` says
+//! Brokers open what earlier versions wrote: topics, every record, offsets, transactions and users. `tests/released/README.md` says
 //! what the archives hold.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
+use milena_client::admin::AccessRule;
+use milena_client::security::scram::Hash;
 use milena_protocol::messages::offset_fetch::OffsetFetchRequest;
 use milena_tests::cluster::ReadRecord;
-use milena_tests::{Flavor, Role, TestCluster, eventually, paths};
+use milena_tests::{Flavor, Role, TestCluster, eventually, paths, transactional};
 
 use crate::PATIENCE;
 
 const CLUSTER_ID: (&str, &str) = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
 /// The data is older than records and offsets are kept by default.
 const SETTINGS: [(&str, &str); 2] = [("log.retention.ms", "-1"), ("offsets.retention.minutes", "2147483647")];
+/// The settings with which the nodes of `279c010.tar.xz` ran.
+const SETTINGS_279C010: [(&str, &str); 4] = [
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("allow.everyone.if.no.acl.found", "true"),
+    ("offsets.topic.num.partitions", "4"),
+    ("transaction.state.log.num.partitions", "4"),
+];
 /// In the order in which they were written.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// Records of each codec in a partition of `plain`, and keys of the other topics.
@@ -21,8 +30,9 @@ const BATCH: i64 = 100;
 const KEYS: i64 = 20;
 
 /// Three brokers on the disks of an archive.
-fn open(archive: &str) -> TestCluster {
-    let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &SETTINGS).unwrap();
+fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
+    let settings = [&SETTINGS[..], settings].concat();
+    let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &settings).unwrap();
     let archive = paths::repository().join("tests/released").join(archive);
     let all = cluster.node(1).folder().parent().unwrap().to_owned();
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).args([&archive, &all]).status();
@@ -88,21 +98,99 @@ fn committed(cluster: &TestCluster, group: &str, topic: &str) -> BTreeMap<i32, i
     })
 }
 
-#[test]
-fn data_of_format_1_opens_whole() {
-    let mut cluster = open("3d21a66.tar.xz");
-    for round in 0..2 {
-        for index in 0..4 {
-            assert_eq!(read(&cluster, ("plain", index)), plain(index), "partition {index}, round {round}");
-        }
-        // It may have been compacted meanwhile.
-        assert_eq!(newest(read(&cluster, ("kept", 0))), newest(keyed()), "round {round}");
-        assert_eq!(read(&cluster, ("forever", 0)), keyed(), "round {round}");
-        let expected = BTreeMap::from([(0, 300), (1, 300), (2, 300)]);
-        assert_eq!(committed(&cluster, "shop", "plain"), expected, "round {round}");
-        // What the present brokers write on it opens as well.
-        cluster.stop_all();
-        (1..=3).for_each(|id| cluster.launch_with(id, &[CLUSTER_ID]).unwrap());
-        cluster.await_all();
+/// Checks the topics and the group that every archive has.
+fn check_topics(cluster: &TestCluster) {
+    for index in 0..4 {
+        assert_eq!(read(cluster, ("plain", index)), plain(index), "partition {index}");
     }
+    // It may have been compacted meanwhile.
+    assert_eq!(newest(read(cluster, ("kept", 0))), newest(keyed()));
+    assert_eq!(read(cluster, ("forever", 0)), keyed());
+    assert_eq!(committed(cluster, "shop", "plain"), BTreeMap::from([(0, 300), (1, 300), (2, 300)]));
+}
+
+/// Runs `check` before and after a restart, because the files that the present brokers write must open as well.
+fn check_across_restart(mut cluster: TestCluster, check: impl Fn(&TestCluster)) {
+    check(&cluster);
+    cluster.stop_all();
+    (1..=3).for_each(|id| cluster.launch_with(id, &[CLUSTER_ID]).unwrap());
+    cluster.await_all();
+    check(&cluster);
+}
+
+/// The values that some of the 20 transactions wrote to a partition of `_ledger`.
+fn ledger(index: i32, includes: impl Fn(&i32) -> bool) -> Vec<String> {
+    let values =
+        |transaction: i32| (index..10).step_by(2).map(move |number| format!("{transaction}-{number}"));
+    (0..20).filter(includes).flat_map(values).collect()
+}
+
+/// Partition 0 ends with the record of the transaction `open`, which is aborted by now, and the record `later`.
+fn check_ledger(cluster: &TestCluster) {
+    for index in 0..2 {
+        let (mut all, mut stable) =
+            (ledger(index, |_| true), ledger(index, |transaction| transaction % 4 != 3));
+        if index == 0 {
+            all.extend(["open".to_owned(), "later".to_owned()]);
+            stable.push("later".to_owned());
+        }
+        let mut found = eventually("the last stable offset at the log end", PATIENCE, || {
+            let records = cluster.read_committed(("_ledger", index)).ok()?;
+            let values = records.into_iter().filter_map(|record| record.value);
+            let values: Vec<_> = values.map(|value| String::from_utf8_lossy(&value).into_owned()).collect();
+            (values.last() == stable.last()).then_some(values)
+        });
+        // A retry of the test's own append writes `later` twice.
+        let is_retry = |a: &mut String, b: &mut String| *a == *b && *a == "later";
+        found.dedup_by(is_retry);
+        assert_eq!(found, stable, "read_committed, partition {index}");
+        // Only transaction markers have keys.
+        let records = read(cluster, ("_ledger", index)).into_iter().filter(|record| record.key.is_none());
+        let mut found: Vec<_> = records.filter_map(|record| record.value).collect();
+        found.dedup_by(is_retry);
+        assert_eq!(found, all, "read_uncommitted, partition {index}");
+    }
+    assert_eq!(committed(cluster, "books", "_ledger"), BTreeMap::from([(0, 12), (1, 18)]));
+}
+
+async fn check_user(cluster: &TestCluster) {
+    let (admin, user) = (cluster.admin(), "shop".to_owned());
+    let credentials = admin.describe_passwords(std::slice::from_ref(&user)).await.unwrap();
+    assert_eq!(credentials[&user], BTreeMap::from([(Hash::Sha512, 4096)]));
+    let quotas = admin.describe_user_quotas().await.unwrap();
+    assert_eq!(quotas[&user], BTreeMap::from([("producer_byte_rate".to_owned(), 5_000_000.0)]));
+    let may_read_orders = AccessRule {
+        principal: "User:shop".into(),
+        resource: 2,
+        pattern: 4,
+        name: "orders.".into(),
+        host: "*".into(),
+        operation: 3,
+        permission: 3,
+    };
+    assert_eq!(Vec::from_iter(admin.describe_access_rules().await.unwrap()), [may_read_orders]);
+}
+
+#[test]
+fn data_of_3d21a66_opens_whole() {
+    check_across_restart(open("3d21a66.tar.xz", &[]), check_topics);
+}
+
+#[test]
+fn data_of_279c010_opens_whole() {
+    let cluster = open("279c010.tar.xz", &SETTINGS_279C010);
+    // This aborts the open transaction, unless its timeout has done that already.
+    let producer = eventually("the coordinator of `open`", PATIENCE, || {
+        let request = transactional::init("open", 60_000);
+        let mut responses = cluster.nodes().iter().filter_map(|node| node.ask(4, &request).ok());
+        responses.find(|response| response.error_code == 0)
+    });
+    assert_eq!(producer.producer_id, 3, "the producer id that the archive has for `open`");
+    cluster.append(("_ledger", 0), &["later".to_owned()]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    check_across_restart(cluster, |cluster| {
+        check_topics(cluster);
+        check_ledger(cluster);
+        runtime.block_on(check_user(cluster));
+    });
 }

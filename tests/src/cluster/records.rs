@@ -1,13 +1,18 @@
 //! Records of a topic through one node of a cluster: written, read, and counted at a replica that need not lead.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
+use anyhow::Context as _;
+use milena_client::admin::OffsetSpec;
+use milena_client::{Admin, Consumer, ConsumerOptions, Options, Position};
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord, Record, batches};
-use milena_protocol::{ErrorCode, Records, Timestamp};
+use milena_protocol::{ErrorCode, PartitionIndex, Records, Timestamp};
 
 use super::{Node, PATIENCE, TestCluster};
 use crate::wait::eventually;
@@ -65,6 +70,30 @@ impl TestCluster {
         eventually(&format!("a leader of {partition:?} that takes records"), PATIENCE, || {
             self.leader(partition)?.append(partition, values).ok()?.ok()
         })
+    }
+
+    /// A client of all brokers.
+    pub fn admin(&self) -> Admin {
+        Admin::new(self.bootstrap().split(',').map(str::to_owned), Options::default())
+    }
+
+    /// Reads a partition from its start to its last stable offset, as a `read_committed` consumer. Blocks the thread.
+    pub fn read_committed(&self, (topic, index): (&str, i32)) -> anyhow::Result<Vec<Record>> {
+        let (admin, partition) = (Arc::new(self.admin()), (topic.to_owned(), PartitionIndex(index)));
+        let read = async {
+            let ends = admin.list_offsets(&[(partition.clone(), OffsetSpec::Latest)].into(), true).await?;
+            let end = ends.into_values().next().context("no offset in the response")??.offset;
+            let options = ConsumerOptions { read_committed: true, ..ConsumerOptions::default() };
+            let (mut consumer, mut records) = (Consumer::new(admin.clone(), options), Vec::<Record>::new());
+            consumer.assign([(partition.clone(), Position::Start)].into());
+            while consumer.offsets().get(&partition).is_none_or(|next| *next < end) {
+                let polled = consumer.poll(Duration::from_millis(100)).await?;
+                records.extend(polled.into_iter().map(|polled| polled.record));
+            }
+            anyhow::Ok(records)
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { tokio::time::timeout(PATIENCE, read).await })?
     }
 }
 
