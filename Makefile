@@ -140,7 +140,12 @@ test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
 .PHONY: test-ecosystem
 test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of Kafdrop and the test suite of franz-go
 	@tests/kafka/install.sh ecosystem
-	$(TEST) --test ecosystem -- --test-threads=1
+	$(TEST) --test ecosystem -- --test-threads=1 --skip streams_kills
+
+.PHONY: test-streams
+test-streams: setup binaries ## Kafka Streams counts exactly once while three brokers are killed in turn: KILLS=20
+	@tests/kafka/install.sh ecosystem
+	MILENA_STREAMS_KILLS=$(or $(KILLS),20) $(TEST) --test ecosystem streams_kills -- --nocapture
 
 .PHONY: test-packages
 test-packages: binaries ## the unpacked image and the installed packages do their main job

@@ -7,7 +7,7 @@ import org.apache.kafka.streams.StreamsConfig;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
 
-/** Counts the words of the topic `text` into the topic `counts`. Arguments: brokers, folder for its state, guarantee. */
+/** Counts the words of the topic `text` into the topic `counts`. Arguments: brokers, folder for its state, guarantee, any key=value. */
 public class WordCount {
     public static void main(String[] arguments) {
         Properties properties = new Properties();
@@ -20,6 +20,10 @@ public class WordCount {
         properties.put(StreamsConfig.DEFAULT_KEY_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         properties.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         properties.put("auto.offset.reset", "earliest");
+        for (String setting : Arrays.copyOfRange(arguments, 3, arguments.length)) {
+            String[] parts = setting.split("=", 2);
+            properties.put(parts[0], parts[1]);
+        }
 
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream("text")

@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 mod franz_go;
+mod streams_kills;
 
 /// Connect takes half a minute to start on a small machine.
 const PATIENCE: Duration = Duration::from_secs(120);
