@@ -12,6 +12,7 @@ use milena_client::{Admin, Options};
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use milena_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
@@ -276,6 +277,15 @@ fn time_of_requests_is_limited_for_a_window_at_most() {
     assert!(pause_ms <= 1_000, "{pause_ms} ms");
     let idle = Client::new(&broker, "other").ask(12, &MetadataRequest::default());
     assert_eq!(idle.throttle_time_ms, 0);
+}
+
+#[test]
+fn replica_id_does_not_exempt_offset_for_leader_epoch_from_the_request_quota() {
+    let broker = start(Flavor::wanted(), &[]);
+    limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
+    let mut busy = Client::new(&broker, "busy");
+    let request = OffsetForLeaderEpochRequest { replica_id: 7, topics: Vec::new() };
+    eventually("a pause", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! One large or slow request between brokers must not stop other work.
 
 use milena_protocol::messages::FindCoordinatorRequest;
+use milena_protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, OpData, RequestEntityData, RequestEntryData,
+};
 use milena_protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
@@ -49,6 +52,27 @@ fn follower_replicates_a_batch_far_above_its_fetch_size() {
     cluster.node(2).append(("large", 0), &["x".repeat(80_000_000)]).ok();
     await_log_end(&cluster, 2, "large", 2);
     await_log_end(&cluster, 3, "large", 2);
+}
+
+#[test]
+fn broker_fetches_a_metadata_batch_above_its_own_size_limits() {
+    let nodes = [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena)];
+    let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
+    cluster.configure(2, &[("internal.metadata.max.batch.size.in.bytes", "1048576")]).unwrap();
+    cluster.launch_all().unwrap();
+    cluster.await_all();
+    let quota = |number: usize| RequestEntryData {
+        entity: vec![RequestEntityData {
+            entity_type: "client-id".into(),
+            entity_name: Some(format!("{number:04000}").into()),
+        }],
+        ops: vec![OpData { key: "producer_byte_rate".into(), value: 1e6, remove: false }],
+    };
+    // One batch of 4 MB.
+    let request = AlterClientQuotasRequest { entries: (0..1_000).map(quota).collect(), validate_only: false };
+    assert_eq!(cluster.node(2).ask(1, &request).unwrap().entries[0].error_code, 0);
+    create_topic(&cluster, "later", &[2]);
+    await_log_end(&cluster, 2, "later", 0);
 }
 
 /// Returns the coordinator of a transactional id, and a new producer for it.

@@ -1,6 +1,8 @@
 //! Cleanup work of coordinators on a log that limits the batch size or rejects appends.
 
-use milena_core::transaction::{Init, TransactionSettings};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use milena_core::transaction::{AddPartitions, DescribeId, Init, Producer, TransactionSettings};
 use milena_protocol::NodeId;
 
 use super::*;
@@ -12,14 +14,29 @@ async fn await_high_watermark(memory: &Memory, end: Offset) {
     tokio::time::timeout(DEADLINE, memory.committed(end)).await.expect("the tombstones are written").unwrap();
 }
 
-#[tokio::test]
-async fn offsets_of_a_deleted_topic_are_removed_within_the_batch_size_limit() {
-    let memory = Memory::default();
-    let (calls, stop) = start(&memory).await;
+/// A commit of 600 partitions.
+fn large_commit() -> CommitOffsets {
     let mut request = offsets(5);
     let first = request.topics[0].partitions[0].clone();
     let partition = |index| PartitionCommit { index: PartitionIndex(index), ..first.clone() };
     request.topics[0].partitions = (0..600).map(partition).collect();
+    request
+}
+
+#[tokio::test]
+async fn commit_above_the_batch_size_limit_is_rejected_as_a_whole() {
+    let memory = Memory::default();
+    *memory.0.batch_bytes_max.lock().unwrap() = Some(1_000);
+    let (calls, _stop) = start(&memory).await;
+    assert_eq!(ask(&calls, Request::Commit(large_commit())).await.err(), Some(ErrorCode::UnknownServerError));
+    assert!(fetch(&calls).await.is_empty());
+}
+
+#[tokio::test]
+async fn offsets_of_a_deleted_topic_are_removed_within_the_batch_size_limit() {
+    let memory = Memory::default();
+    let (calls, stop) = start(&memory).await;
+    let request = large_commit();
     let deleted = vec![(request.topics[0].name.clone(), request.topics[0].id)];
     ask(&calls, Request::Commit(request)).await.unwrap();
     *memory.0.batch_bytes_max.lock().unwrap() = Some(1_000);
@@ -30,13 +47,16 @@ async fn offsets_of_a_deleted_topic_are_removed_within_the_batch_size_limit() {
     assert!(fetch(&calls).await.is_empty());
 }
 
-fn start_transactions(memory: &Memory, machine: TransactionSettings) -> mpsc::Sender<Call<Transactions>> {
-    let terms: Terms<Transactions> = Terms {
+fn transaction_terms(machine: TransactionSettings) -> Terms<Transactions> {
+    Terms {
         settings: Settings { machine, commit_timeout: DEADLINE, compression: Compression::None },
         effects: Arc::new(|_: Effect, _: CancellationToken| {}),
         image: Arc::new(Arc::default),
         epoch: LeaderEpoch(0),
-    };
+    }
+}
+
+fn start_transactions(memory: &Memory, terms: Terms<Transactions>) -> mpsc::Sender<Call<Transactions>> {
     let (calls, received) = mpsc::channel(CALLS_MAX);
     tokio::spawn(task::run(
         memory.clone(),
@@ -52,7 +72,7 @@ fn start_transactions(memory: &Memory, machine: TransactionSettings) -> mpsc::Se
 async fn transactional_ids_expire_within_the_batch_size_limit() {
     let memory = Memory::default();
     *memory.0.batch_bytes_max.lock().unwrap() = Some(1_000);
-    let calls = start_transactions(&memory, TransactionSettings::default());
+    let calls = start_transactions(&memory, transaction_terms(TransactionSettings::default()));
     for number in 0..200 {
         let (id, fresh) = (ByteString::from(format!("id-{number}")), Some(ProducerId(number)));
         let init = Init { id, timeout_ms: 60_000, expected: None, fresh, level: 2 };
@@ -61,7 +81,7 @@ async fn transactional_ids_expire_within_the_batch_size_limit() {
     drop(calls);
     let end = memory.end() + 200;
     let expiring = TransactionSettings { id_expiration_ms: 0, expiry_interval_ms: 1, ..Default::default() };
-    let _calls = start_transactions(&memory, expiring);
+    let _calls = start_transactions(&memory, transaction_terms(expiring));
     await_high_watermark(&memory, end).await;
 }
 
@@ -92,4 +112,38 @@ async fn removal_of_a_deleted_topic_is_retried_after_a_rejected_append() {
     memory.refuse(None);
     await_high_watermark(&memory, end).await;
     assert!(fetch(&calls).await.is_empty());
+}
+
+#[tokio::test]
+async fn timeouts_do_not_accumulate_while_the_log_cannot_commit() {
+    let memory = Memory::default();
+    let (effects, turns) = (Arc::new(AtomicUsize::new(0)), watch::Sender::new(0));
+    let (effect_count, turn_count) = (effects.clone(), turns.clone());
+    let terms = Terms {
+        effects: Arc::new(move |_: Effect, _: CancellationToken| {
+            effect_count.fetch_add(1, Ordering::Relaxed);
+        }),
+        // The task reads the metadata twice for each timer.
+        image: Arc::new(move || {
+            turn_count.send_modify(|count| *count += 1);
+            Arc::default()
+        }),
+        ..transaction_terms(TransactionSettings { search_interval_ms: 1, ..Default::default() })
+    };
+    let calls = start_transactions(&memory, terms);
+    let producer = Producer { id: ProducerId(1), epoch: ProducerEpoch(0) };
+    let init = Init { id: "t".into(), timeout_ms: 1, expected: None, fresh: Some(producer.id), level: 2 };
+    ask(&calls, Question::<Transactions>::into_request(init)).await.unwrap();
+
+    memory.hold(true);
+    let add = AddPartitions { id: "t".into(), producer, partitions: [("t".into(), 0)].into(), version: 2 };
+    let (added, _) = tokio::join!(ask(&calls, Question::<Transactions>::into_request(add)), async {
+        let start = *turns.borrow();
+        turns.subscribe().wait_for(|count| *count > start + 200).await.unwrap();
+        memory.hold(false);
+    });
+    added.unwrap();
+    ask(&calls, Question::<Transactions>::into_request(DescribeId("t".into()))).await.unwrap();
+    let count = effects.load(Ordering::Relaxed);
+    assert!((1..20).contains(&count), "{count} timeouts for one transaction");
 }

@@ -167,3 +167,21 @@ fn offset_does_not_expire_while_a_transaction_holds_a_newer_one() {
         assert_eq!(fetch(&mut world).first().map(|topic| topic.partitions[0].offset), expected);
     }
 }
+
+#[test]
+fn offset_expires_while_a_transaction_holds_another_partition() {
+    let mut world = World::new();
+    let standalone = caller(&ByteString::new(), -1);
+    world.ask(commit(standalone.clone(), 5));
+    let (producer, epoch) = (ProducerId(1), ProducerEpoch(0));
+    let Request::Commit(mut pending) = commit(standalone, 9) else { unreachable!() };
+    pending.topics[0].partitions[0].index = PartitionIndex(1);
+    pending.transaction = Some(TransactionPart { producer, epoch, guard: 1 });
+    assert!(matches!(world.ask(Request::Commit(pending)), Reply::Commit(Ok(_))));
+    world.pass_ms(8 * DAY_MS);
+    assert_eq!(fetch(&mut world), Vec::new());
+    let end = EndTransaction { producer, epoch, is_commit: true, coordinator_epoch: 0, version: 2 };
+    world.ask(Request::EndTransaction(end));
+    let offsets = fetch(&mut world).remove(0).partitions.into_iter().map(|found| (found.index, found.offset));
+    assert_eq!(offsets.collect::<Vec<_>>(), [(PartitionIndex(1), Offset(9))]);
+}
