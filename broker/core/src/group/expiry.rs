@@ -86,24 +86,28 @@ pub(super) fn sync(groups: &mut Groups, turn: &mut Turn<'_>, group: &ByteString)
 
 /// Removes offsets that nobody has used for the retention time, and groups that have nothing left.
 ///
-/// A group with offsets in an open transaction is skipped until a later check, because a tombstone would also discard the
-/// pending offset of its partition. Kafka skips only the partitions that have a pending offset.
+/// As in Kafka, an offset stays while an open transaction holds a newer one for its partition: the tombstone would discard
+/// both.
 pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, turn: &mut Turn<'_>) {
     groups.sweep_notes();
-    let pending = offsets.pending_groups();
-    for group in groups.classics().filter(|group| !pending.contains(&group.id)) {
+    let pending_groups = offsets.pending_groups();
+    for group in groups.classics() {
         let unused_since =
             |topic: &ByteString, at| retention_start(group, at).filter(|_| !group.is_subscribed(topic));
-        if expire_offsets(&group.id, offsets, turn, unused_since) && group.is(State::Empty) {
+        if expire_offsets(&group.id, offsets, turn, unused_since)
+            && group.is(State::Empty)
+            && !pending_groups.contains(&group.id)
+        {
             turn.out.records.push(GroupRecord::group_tombstone(&group.id));
         }
     }
-    for group in
-        groups.moderns().filter(|group| group.kind == ModernType::Consumer && !pending.contains(&group.id))
-    {
+    for group in groups.moderns().filter(|group| group.kind == ModernType::Consumer) {
         let topics = group.topics();
         let unused_since = |topic: &ByteString, at| (!topics.contains(topic)).then_some(at);
-        if expire_offsets(&group.id, offsets, turn, unused_since) && group.is_empty() {
+        if expire_offsets(&group.id, offsets, turn, unused_since)
+            && group.is_empty()
+            && !pending_groups.contains(&group.id)
+        {
             turn.out.records.extend(group.tombstones());
         }
     }
@@ -124,9 +128,10 @@ fn expire_offsets(
     }
     let mut remains = false;
     for (topic, partition, offset) in offsets.of_group(group) {
-        let expires = unused_since(topic, offset.committed_at).is_some_and(|start| {
+        let is_old = unused_since(topic, offset.committed_at).is_some_and(|start| {
             turn.now >= offset.expires_at.unwrap_or(start.plus_ms(turn.settings.offsets_retention_ms))
         });
+        let expires = is_old && !offsets.is_pending(group, topic, partition);
         if expires {
             turn.out.records.push(GroupRecord::offset_tombstone(group, topic, partition));
         }

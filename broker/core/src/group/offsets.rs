@@ -109,6 +109,12 @@ impl Offsets {
         self.pending.values().flat_map(BTreeMap::keys)
     }
 
+    /// Whether an open transaction holds an offset of the group for this partition.
+    pub(super) fn is_pending(&self, group: &ByteString, topic: &ByteString, partition: i32) -> bool {
+        let key = (group.clone(), topic.clone(), partition);
+        self.pending.values().any(|offsets| offsets.contains_key(&key))
+    }
+
     /// Groups that an open transaction may still give offsets to.
     pub(super) fn pending_groups(&self) -> BTreeSet<&ByteString> {
         self.pending_keys().map(|(group, ..)| group).collect()
@@ -222,11 +228,10 @@ impl Offsets {
         indexes: &[PartitionIndex],
     ) -> Vec<GroupRecord> {
         let committed = self.groups.get(group).and_then(|topics| topics.get(topic));
-        let is_pending =
-            |index| self.pending_keys().any(|(of, name, at)| (of, name, *at) == (group, topic, index));
         let indexes: BTreeSet<i32> = indexes.iter().map(|index| index.0).collect();
         let known = indexes.into_iter().filter(|index| {
-            committed.is_some_and(|committed| committed.contains_key(index)) || is_pending(*index)
+            committed.is_some_and(|committed| committed.contains_key(index))
+                || self.is_pending(group, topic, *index)
         });
         known.map(|index| GroupRecord::offset_tombstone(group, topic, index)).collect()
     }
