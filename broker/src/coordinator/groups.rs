@@ -64,10 +64,11 @@ impl Kind for Coordinator {
         in_batches(records.iter().map(GroupRecord::encode), now, compression)
     }
 
-    /// Offsets are independent of each other. The records that change the state of one group are not.
+    /// Tombstones of offsets are independent of each other. The records that change the state of one group are not, and
+    /// a commit that is too large is rejected, as in Kafka.
     fn may_split(first: &GroupRecord, second: &GroupRecord) -> bool {
         match (first, second) {
-            (GroupRecord::Pending { .. }, _) => false,
+            (GroupRecord::Pending { .. } | GroupRecord::Offset { value: Some(_), .. }, _) => false,
             (GroupRecord::Offset { .. }, _) | (_, GroupRecord::Offset { .. }) => true,
             _ => first.changed_group() != second.changed_group(),
         }
