@@ -7,6 +7,10 @@ use milena_core::config::broker::server;
 
 use crate::config::Config;
 
+/// The largest frame of the protocol. A leader sends the first batch whole, whatever size was requested (KIP-74), and
+/// no setting of this node limits the batches in the leader's log. The buffer grows only with the bytes that arrive.
+pub(crate) const FETCH_RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
+
 /// Dials other nodes at `listener`, secured as that is: `options` with what `socket.connection.setup.timeout.ms` and
 /// `.max.ms` say. Where neither is set, the time of `options` holds for every dial.
 pub(crate) fn dialer(config: &Config, listener: &str, options: Options) -> Dialer {

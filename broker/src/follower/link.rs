@@ -28,9 +28,6 @@ const EARLIEST: i64 = -2;
 const FETCH_VERSION_MIN: i16 = 13;
 /// Longest wait for a name, a connection and its versions together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The largest frame of the protocol. A leader sends the first batch whole, whatever size was requested (KIP-74), and
-/// the log can hold batches above the current `max.message.bytes`. The buffer grows only with the bytes that arrive.
-const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// The leader did not tell where a partition begins or ends.
 const UNTOLD: ErrorCode = ErrorCode::UnknownServerError;
 
@@ -68,7 +65,7 @@ impl Links {
             connect_timeout: CONNECT_TIMEOUT,
             request_timeout: Duration::from_millis(timeout_ms),
             in_flight_max: 2,
-            response_bytes_max: RESPONSE_BYTES_MAX,
+            response_bytes_max: peers::FETCH_RESPONSE_BYTES_MAX,
             receive_buffer_bytes: net::replica_receive_buffer_bytes(properties),
             ..Options::default()
         };

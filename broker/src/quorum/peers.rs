@@ -24,8 +24,6 @@ const KRAFT_VERSION: &str = "kraft.version";
 const IN_FLIGHT_MAX: usize = 8;
 /// Replicas whose last failure is remembered, so that the log has it once.
 const FAILURES_MAX: usize = 64;
-/// Bytes of an answer beside the records it was asked for.
-const ANSWER_OVERHEAD_BYTES: usize = 1 << 20;
 
 /// Requests of Fetch and FetchSnapshot go one way, others the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,9 +53,6 @@ impl Peers {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default().max(1));
         let fetch_bytes_max = config.properties.int(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES);
         let snapshot_bytes_max = config.properties.int(&quorum::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
-        let records_max = usize::try_from(fetch_bytes_max.max(snapshot_bytes_max)).unwrap_or_default();
-        let batch_max = config.properties.int(&quorum::INTERNAL_METADATA_MAX_BATCH_SIZE_IN_BYTES);
-        let batch_max = usize::try_from(batch_max).unwrap_or_default();
         Self(Arc::new(Inner {
             cluster_id,
             listener: config.controller_listener_name(),
@@ -69,7 +64,7 @@ impl Peers {
                     connect_timeout: timeout,
                     request_timeout: timeout,
                     in_flight_max: IN_FLIGHT_MAX,
-                    response_bytes_max: records_max.max(batch_max) + ANSWER_OVERHEAD_BYTES,
+                    response_bytes_max: peers::FETCH_RESPONSE_BYTES_MAX,
                     ..Options::default()
                 },
             ),
