@@ -64,6 +64,8 @@ pub trait Machine {
     fn next_deadline(&self) -> Option<Timestamp>;
 
     /// Does what time has made due. May be called early or late.
+    ///
+    /// The caller may drop the effects of an outcome without records, so a later call must report them again.
     fn on_deadline(&mut self, now: Timestamp) -> Outcome<Self::Record, Self::Reply, Self::Effect>;
 }
 

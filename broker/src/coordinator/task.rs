@@ -46,6 +46,14 @@ struct Parked<K: Machine> {
     replies: Vec<(Ticket, K::Reply)>,
 }
 
+/// Effects that wait until everything below `end` is committed, however long that takes.
+struct Due<K: Machine> {
+    end: Offset,
+    effects: Vec<K::Effect>,
+    /// They come from a timer that wrote no records. The machine reports them again until they are carried out.
+    is_repeated: bool,
+}
+
 /// What a task needs beside its log.
 pub(super) struct Terms<K: Kind> {
     pub(super) settings: Settings<K::Settings>,
@@ -139,8 +147,8 @@ struct Serving<K: Kind, J> {
     stop: CancellationToken,
     waiting: HashMap<Ticket, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
     parked: VecDeque<Parked<K>>,
-    /// Effects that wait until everything below an offset is committed, however long that takes.
-    due: VecDeque<(Offset, Vec<K::Effect>)>,
+    /// At most one entry is repeated. The others follow from records, such as one decision for each transactional id.
+    due: VecDeque<Due<K>>,
     next_ticket: u64,
     /// The offset after the last append.
     end: Offset,
@@ -153,7 +161,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         loop {
             let journal = self.journal.clone();
             let front = self.parked.front().map(|parked| (parked.end, parked.until));
-            let due = self.due.front().map(|(end, _)| *end);
+            let due = self.due.front().map(|due| due.end);
             let now = self.now();
             let alarm = self.machine.next_deadline().map(|at| instant(at, now));
             let result = tokio::select! {
@@ -191,7 +199,13 @@ impl<K: Kind, J: Journal> Serving<K, J> {
             self.take(call)?;
         }
         let now = self.now();
-        let outcome = self.machine.on_deadline(now);
+        let mut outcome = self.machine.on_deadline(now);
+        if outcome.records.is_empty() && !outcome.effects.is_empty() {
+            let effects = std::mem::take(&mut outcome.effects);
+            if !self.due.iter().any(|due| due.is_repeated) {
+                self.due.push_back(Due { end: self.end, effects, is_repeated: true });
+            }
+        }
         self.step(outcome)
     }
 
@@ -216,7 +230,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
             return if resigned { Err(Resigned) } else { Ok(()) };
         }
         if !outcome.effects.is_empty() {
-            self.due.push_back((self.end, outcome.effects));
+            self.due.push_back(Due { end: self.end, effects: outcome.effects, is_repeated: false });
         }
         if self.parked.is_empty() && self.journal.is_committed(self.end) {
             outcome.replies.into_iter().for_each(|(ticket, reply)| self.answer(ticket, Ok(reply)));
@@ -269,7 +283,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
 
     fn carry_out(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
         committed.map_err(|_| Resigned)?;
-        let (_, effects) = self.due.pop_front().unwrap_or_default();
+        let effects = self.due.pop_front().map(|due| due.effects).unwrap_or_default();
         effects.into_iter().for_each(|effect| (self.effects)(effect, self.stop.clone()));
         Ok(())
     }
