@@ -129,10 +129,6 @@ impl Guard for OffsetForLeaderEpochRequest {
         });
         Guarded::then(|response: &mut OffsetForLeaderEpochResponse| response.topics.extend(topics))
     }
-
-    fn is_of_node(&self) -> bool {
-        self.replica_id >= 0
-    }
 }
 
 impl Guard for DescribeProducersRequest {
