@@ -49,6 +49,7 @@ mod recover;
 mod reopen;
 mod shutdown;
 mod truncation;
+mod unavailable;
 
 pub(crate) use assignments::Assignments;
 use deletion::Condemned;

@@ -85,6 +85,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: c, instance: a}
             exp_annotations: {summary: "1 log directories of a are full or have failed"}
+  - name: MilenaReplicaUnavailable
+    interval: 1m
+    input_series:
+      - {series: 'milena_replica_unavailable{cluster="c", instance="a", topic="orders", partition="3", reason="cannot_open"}', values: '_x6 1x4 stale'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MilenaReplicaUnavailable}
+      - eval_time: 8m
+        alertname: MilenaReplicaUnavailable
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, instance: a, topic: orders, partition: "3", reason: cannot_open}
+            exp_annotations: {summary: "The replica of orders-3 on a is unavailable: cannot_open"}
+      - {eval_time: 12m, alertname: MilenaReplicaUnavailable}
   - name: MilenaDiskFullWithinADay
     interval: 1m
     input_series:

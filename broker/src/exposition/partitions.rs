@@ -62,6 +62,13 @@ const PRODUCER_IDS: Family =
 const UNCLEANABLE: Family =
     family("milena_uncleanable_partitions", "Compacted logs that the cleaner leaves alone after an error");
 
+const UNAVAILABLE_TOTAL: Family =
+    family("milena_unavailable_replicas", "Replicas on this broker that do not serve or cannot append");
+const UNAVAILABLE: Family = family(
+    "milena_replica_unavailable",
+    "1 for each replica on this broker that does not serve or cannot append",
+);
+
 const UNDER_REPLICATED: Family =
     family("milena_under_replicated_partitions", "Partitions led here of which a replica is not in sync");
 const UNDER_MIN_ISR: Family = family(
@@ -97,6 +104,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     let silence_ms_max = i64::from(timeout_ms_max) + LATE_AFTER_MS;
     let late = all.iter().filter(|partition| partition.has_late_transaction(silence_ms_max));
     page.gauge(LATE_TRANSACTIONS, count(late.count()))?;
+    write_unavailable(broker, page)?;
     all.truncate(PARTITIONS_MAX);
     write_topics(&all, page)?;
     let numbers: Vec<String> = all.iter().map(|partition| partition.index.to_string()).collect();
@@ -107,6 +115,18 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
         page.gauges(family, series)?;
     }
     Ok(())
+}
+
+fn write_unavailable(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
+    let mut replicas = broker.map(|broker| broker.partitions.unavailable()).unwrap_or_default();
+    page.gauge(UNAVAILABLE_TOTAL, count(replicas.len()))?;
+    replicas.truncate(PARTITIONS_MAX);
+    let numbers: Vec<String> = replicas.iter().map(|replica| replica.key.index.to_string()).collect();
+    let series = replicas.iter().zip(&numbers).map(|(replica, number)| {
+        let (topic, reason) = (replica.key.topic.as_str(), replica.reason.label());
+        ([("topic", topic), ("partition", number.as_str()), ("reason", reason)], 1_i64)
+    });
+    page.gauges(UNAVAILABLE, series)
 }
 
 fn write_topics(all: &[Arc<Partition>], page: &mut Page<'_>) -> fmt::Result {

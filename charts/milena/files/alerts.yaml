@@ -45,6 +45,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} are full or have failed"
+      - alert: MilenaReplicaUnavailable
+        expr: milena_replica_unavailable > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The replica of {{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} is unavailable: {{ $labels.reason }}"
       - alert: MilenaDiskFullWithinADay
         expr: |-
           predict_linear(milena_log_directory_free_bytes[6h], 86400) < 0
