@@ -8,6 +8,7 @@ mod groups;
 mod records;
 mod rights;
 mod stage;
+mod storage;
 
 use std::time::Duration;
 

@@ -37,6 +37,13 @@ impl Stage {
         Self::launch(prepare(brokers), variables)
     }
 
+    /// One broker with further settings, whose clients need no login.
+    pub(crate) fn configured(settings: &[(&str, &str)]) -> Self {
+        let mut cluster = prepare(1);
+        cluster.configure(1, settings).unwrap();
+        Self::launch(cluster, &[])
+    }
+
     /// One broker with rules, and a listener for the users `alice` and `root`, a super user. Their password is `secret`.
     pub(crate) fn closed(protocol: &str, settings: &[(&str, &str)], variables: &[(&str, &str)]) -> Self {
         let mut cluster = prepare(1);

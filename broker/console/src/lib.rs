@@ -45,6 +45,7 @@ mod text;
 mod topic;
 mod topics;
 mod transactions;
+mod unavailable;
 mod users;
 mod view;
 mod visitor;

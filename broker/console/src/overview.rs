@@ -17,6 +17,7 @@ use crate::form::Forms;
 use crate::page::{Page, link, number, table};
 use crate::survey::Disk;
 use crate::text::{counted, size};
+use crate::unavailable;
 use crate::visitor::Visitor;
 
 mod problems;
@@ -76,19 +77,26 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Overview, Failure> {
         visitor.image.brokers().map(|it| (it.id, broker(&visitor, it, survey.disks.get(&it.id).copied())));
     let mut brokers: BTreeMap<_, _> = brokers.collect();
     let (mut topics, mut partitions, mut damaged) = (0, 0, Vec::new());
+    let mut unavailable_replicas = problems::UnavailableReplicas::default();
     for topic in visitor.topics() {
         topics += 1;
-        for (_, partition) in topic.partitions() {
+        for (index, partition) in topic.partitions() {
             partitions += 1;
             brokers.entry(partition.leader).and_modify(|broker| broker.leaders += 1);
             for replica in &partition.replicas {
                 brokers.entry(*replica).and_modify(|broker| broker.replicas += 1);
             }
             damaged.extend((!is_whole(partition)).then_some((&*topic.name, partition)));
+            for replica in
+                unavailable::replicas(&visitor.image, partition, survey.partition(topic.id, index.0))
+            {
+                unavailable_replicas.add(replica, &topic.name, index);
+            }
         }
     }
     let mut problems =
         problems::of_partitions(&damaged, |topic| visitor.console.view.min_in_sync(&visitor.image, topic));
+    problems.extend(unavailable_replicas.into_problems());
     problems.extend(problems::of_brokers(&visitor.image, &survey));
     let (mut quorum, mut charts) = (Vec::new(), Vec::new());
     if visitor.sees_cluster() {

@@ -66,6 +66,8 @@ pub(crate) struct PartitionFigures {
     end: Option<i64>,
     /// Bytes of each replica.
     pub(crate) sizes: Vec<(NodeId, u64)>,
+    /// The brokers whose replica is in a full log directory.
+    pub(crate) on_full_disk: Vec<NodeId>,
 }
 
 #[derive(Debug)]

@@ -13,6 +13,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, Part, ROWS_MAX, link, number, table};
 use crate::text::{list, size};
+use crate::unavailable::{self, UnavailableReplica};
 use crate::visitor::Visitor;
 
 pub(crate) mod changes;
@@ -36,6 +37,8 @@ struct Partition {
     leader: Option<i32>,
     replicas: Vec<i32>,
     in_sync: Vec<i32>,
+    /// The replicas that do not serve or cannot append.
+    unavailable: Vec<UnavailableReplica>,
     /// Offset of the oldest record.
     start: Option<i64>,
     /// The offset that the next record gets.
@@ -69,6 +72,7 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Topic, Failure> {
             leader: (partition.leader != NodeId::NONE).then_some(partition.leader.0),
             replicas: partition.replicas.iter().map(|replica| replica.0).collect(),
             in_sync: partition.isr.iter().map(|replica| replica.0).collect(),
+            unavailable: unavailable::replicas(&visitor.image, partition, figures),
             start,
             end,
             size_bytes: figures.and_then(|figures| figures.size_bytes()),
@@ -129,6 +133,13 @@ impl Page for Topic {
         let action = |page| link(page, &[("name", &self.name)]);
         html! {
             (pages(&self.name))
+            @for it in &self.partitions {
+                @for replica in &it.unavailable {
+                    p class="notice bad" {
+                        strong { (replica.describe(&format!("{}-{}", self.name, it.index))) } " " (replica.advice())
+                    }
+                }
+            }
             @if let Some(rate) = &self.rate { div class="charts" { (rate) } }
             (table("Partitions", &columns, &partitions))
             (self.part.links(forms))

@@ -15,6 +15,8 @@ pub struct LogDirDescription {
     pub total_bytes: Option<u64>,
     /// Whether it takes no new partitions (KIP-1066).
     pub is_cordoned: bool,
+    /// Whether the broker reports an error for it. Only a full directory of Milena lists its partitions nevertheless.
+    pub is_offline: bool,
     /// The partitions in it, and their size in bytes.
     pub partitions: Vec<(TopicPartition, u64)>,
 }
@@ -22,10 +24,15 @@ pub struct LogDirDescription {
 impl Admin {
     /// Describes the log directories of a broker that are online.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>, ClientError> {
+        let dirs = self.describe_all_log_dirs(node).await?;
+        Ok(dirs.into_iter().filter(|dir| !dir.is_offline).collect())
+    }
+
+    /// Describes the log directories of a broker, including those that are full or have failed.
+    pub async fn describe_all_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>, ClientError> {
         let request = DescribeLogDirsRequest { topics: None };
         let response = self.broker(node).await?.send(&request).await?;
         Refused::check(response.error_code, None)?;
-        let online = response.results.into_iter().filter(|dir| dir.error_code == 0);
         let describe = |dir: milena_protocol::messages::describe_log_dirs::DescribeLogDirsResult| {
             let partitions = dir.topics.into_iter().flat_map(|topic| {
                 let name = topic.name.to_string();
@@ -40,9 +47,10 @@ impl Admin {
                 usable_bytes: u64::try_from(dir.usable_bytes).ok(),
                 total_bytes: u64::try_from(dir.total_bytes).ok(),
                 is_cordoned: dir.is_cordoned,
+                is_offline: dir.error_code != 0,
                 partitions: partitions.collect(),
             }
         };
-        Ok(online.map(describe).collect())
+        Ok(response.results.into_iter().map(describe).collect())
     }
 }

@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_client::ClientError;
 use milena_client::admin::QuorumDescription;
 use milena_core::metadata::{MetadataImage, PartitionImage};
-use milena_protocol::NodeId;
+use milena_protocol::{NodeId, PartitionIndex};
 use serde::Serialize;
 
 use super::out_of_sync;
 use crate::survey::Survey;
 use crate::text::{counted, list};
+use crate::unavailable::UnavailableReplica;
 
+/// The partitions that one problem names. It counts the others.
+const NAMES_MAX: usize = 10;
 const FREE_PERCENT_MIN: u64 = 5;
 /// A voter may be this far behind the active controller.
 const VOTER_LAG_MS_MAX: i64 = 10_000;
@@ -73,6 +76,37 @@ pub(super) fn of_partitions(
     problems
 }
 
+/// The partitions with an unavailable replica, by broker and reason.
+#[derive(Debug, Default)]
+pub(super) struct UnavailableReplicas(BTreeMap<UnavailableReplica, PartitionNames>);
+
+#[derive(Debug, Default)]
+struct PartitionNames {
+    first: Vec<String>,
+    others: usize,
+}
+
+impl UnavailableReplicas {
+    pub(super) fn add(&mut self, replica: UnavailableReplica, topic: &str, index: PartitionIndex) {
+        let names = self.0.entry(replica).or_default();
+        if names.first.len() < NAMES_MAX {
+            names.first.push(format!("{topic}-{index}"));
+        } else {
+            names.others += 1;
+        }
+    }
+
+    pub(super) fn into_problems(self) -> impl Iterator<Item = Problem> {
+        self.0.into_iter().map(|(replica, names)| {
+            let partitions = match names.others {
+                0 => list(&names.first),
+                others => format!("{} and {}", list(&names.first), counted(others, "other partition")),
+            };
+            problem(replica.describe(&partitions), replica.advice())
+        })
+    }
+}
+
 pub(super) fn of_brokers(image: &MetadataImage, survey: &Survey) -> Vec<Problem> {
     let mut problems = Vec::new();
     for broker in image.brokers() {
@@ -114,4 +148,29 @@ pub(super) fn of_quorum(described: Option<&Result<QuorumDescription, ClientError
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > VOTER_LAG_MS_MAX);
     let advice = "The quorum survives one failure fewer. Start this controller, or check its log.";
     behind.map(|voter| problem(format!("Voter {} does not follow the metadata.", voter.id), advice)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::unavailable::Reason;
+
+    #[test]
+    fn problem_names_the_first_partitions_of_a_broker_and_counts_the_others() {
+        let mut replicas = UnavailableReplicas::default();
+        for index in 0..12 {
+            replicas.add(
+                UnavailableReplica { broker: 2, reason: Reason::Missing },
+                "a",
+                PartitionIndex(index),
+            );
+        }
+        replicas.add(UnavailableReplica { broker: 1, reason: Reason::Incomplete }, "b", PartitionIndex(0));
+        let found: Vec<_> = replicas.into_problems().map(|problem| problem.what).collect();
+        let expected = [
+            "Broker 1 has lost committed records of b-0.",
+            "Broker 2 has lost the log of a-0, a-1, a-2, a-3, a-4, a-5, a-6, a-7, a-8, a-9 and 2 other partitions.",
+        ];
+        assert_eq!(found, expected);
+    }
 }

@@ -1,0 +1,80 @@
+//! Replicas that do not serve or cannot append, on any broker of the cluster.
+//!
+//! The directory ids in the metadata show most of them. A replica on a full disk keeps its directory id while no other replica
+//! can lead, so the survey adds the replicas of full directories.
+
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
+use milena_core::metadata::{MetadataImage, PartitionImage};
+use milena_protocol::NodeId;
+use serde::Serialize;
+
+use crate::survey::PartitionFigures;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct UnavailableReplica {
+    pub(crate) broker: i32,
+    pub(crate) reason: Reason,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Reason {
+    Closed,
+    Incomplete,
+    Missing,
+    DirectoryFailed,
+    DirectoryFull,
+}
+
+impl UnavailableReplica {
+    /// A sentence about this broker's replicas of `partitions`.
+    pub(crate) fn describe(self, partitions: &str) -> String {
+        let broker = self.broker;
+        match self.reason {
+            Reason::Closed => format!("Broker {broker} cannot open or write the log of {partitions}."),
+            Reason::Incomplete => format!("Broker {broker} has lost committed records of {partitions}."),
+            Reason::Missing => format!("Broker {broker} has lost the log of {partitions}."),
+            Reason::DirectoryFailed => {
+                format!("Broker {broker} has {partitions} in an offline log directory.")
+            }
+            Reason::DirectoryFull => {
+                format!("Broker {broker} cannot append to {partitions}: its disk is full.")
+            }
+        }
+    }
+
+    pub(crate) fn advice(self) -> &'static str {
+        match self.reason {
+            Reason::Closed => "The broker logs the cause, and retries by itself.",
+            Reason::Incomplete | Reason::Missing => {
+                "The broker copies the records from the leader. Without a leader, start a broker that has them."
+            }
+            Reason::DirectoryFailed => "Repair or replace the disk, and restart the broker.",
+            Reason::DirectoryFull => "Enlarge the disk, or lower the retention of the largest topics.",
+        }
+    }
+}
+
+/// The unavailable replicas of a partition. `figures` is absent if the visitor may not describe the cluster.
+pub(crate) fn replicas(
+    image: &MetadataImage,
+    partition: &PartitionImage,
+    figures: Option<&PartitionFigures>,
+) -> Vec<UnavailableReplica> {
+    let unavailable = |node: &NodeId| {
+        let reason = if figures.is_some_and(|figures| figures.on_full_disk.contains(node)) {
+            Reason::DirectoryFull
+        } else if image.broker(*node).is_none() || image.is_in_online_directory(partition, *node) {
+            return None;
+        } else {
+            match partition.directory(*node)? {
+                CLOSED => Reason::Closed,
+                INCOMPLETE => Reason::Incomplete,
+                LOST => Reason::Missing,
+                _ => Reason::DirectoryFailed,
+            }
+        };
+        Some(UnavailableReplica { broker: node.0, reason })
+    };
+    partition.replicas.iter().filter_map(unavailable).collect()
+}

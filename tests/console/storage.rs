@@ -1,0 +1,53 @@
+//! The overview and the page of a topic name the replicas that do not serve or cannot append.
+
+use std::fs;
+
+use milena_protocol::ErrorCode;
+use milena_tests::SmallDisk;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::stage::{Stage, Visitor};
+
+fn await_problem(visitor: &Visitor, text: &str, is_shown: bool) {
+    visitor.data_with("", |page| page["problems"].to_string().contains(text) == is_shown);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_that_another_broker_cannot_open_is_named() {
+    let stage = Stage::open(2, &[]);
+    let obstacle = stage.cluster.node(2).folder().join("data/orders-0");
+    fs::write(&obstacle, "not a directory").unwrap();
+    stage.topic("orders", 2, 2).await;
+    let text = "Broker 2 cannot open or write the log of orders-0.";
+    await_problem(&stage.visitor, text, true);
+    let partitions = &stage.visitor.data("topic?name=orders")["partitions"];
+    assert_eq!(partitions[0]["unavailable"], json!([{"broker": 2, "reason": "closed"}]));
+    assert_eq!(partitions[1]["unavailable"], json!([]));
+    assert!(stage.visitor.ask("GET /topic?name=orders", "").body.contains(text));
+
+    fs::remove_file(&obstacle).unwrap();
+    await_problem(&stage.visitor, text, false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sole_replica_on_a_full_disk_is_named() {
+    let mount_point = TempDir::with_prefix("milena-disk-").unwrap();
+    let disk = SmallDisk::mount(mount_point.path(), 16 << 20);
+    let log_dirs = mount_point.path().join("data").display().to_string();
+    let stage =
+        Stage::configured(&[("log.dirs", log_dirs.as_str()), ("metadata.log.dir", "{directory}/metadata")]);
+    stage.topic("orders", 1, 1).await;
+    let values = ["x".repeat(100_000)];
+    stage.cluster.append(("orders", 0), &values);
+    disk.fill();
+    let rejected = stage.cluster.node(1).append(("orders", 0), &values).unwrap();
+    assert_eq!(rejected, Err(ErrorCode::KafkaStorageError));
+    let text = "Broker 1 cannot append to orders-0: its disk is full.";
+    await_problem(&stage.visitor, text, true);
+    let partitions = &stage.visitor.data("topic?name=orders")["partitions"];
+    assert_eq!(partitions[0]["unavailable"], json!([{"broker": 1, "reason": "directory_full"}]));
+
+    disk.free();
+    await_problem(&stage.visitor, text, false);
+}
