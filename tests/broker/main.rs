@@ -34,6 +34,7 @@ mod records;
 mod replicas;
 mod replication;
 mod sessions;
+mod storage;
 mod tls;
 mod transactions;
 mod validation;

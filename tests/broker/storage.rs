@@ -1,0 +1,193 @@
+//! Recovery, retention and compaction keep every record, and stay within their limits.
+//!
+//! The tests use only the wire protocol, `/metrics` and files, so `MILENA_BROKER` can name any release.
+
+use std::fs;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use milena_protocol::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use milena_protocol::records::{BatchBuilder, NewRecord, batches};
+use milena_protocol::{ErrorCode, Records, Request, Timestamp};
+use milena_tests::{Flavor, SmallDisk, TestBroker, eventually, frame};
+use tempfile::TempDir;
+
+use crate::PATIENCE;
+
+mod recovery;
+
+const TOPIC: &str = "orders";
+const TIMESTAMP: Timestamp = Timestamp(1_700_000_000_000);
+const MIB: u64 = 1 << 20;
+/// The resource type of a topic in IncrementalAlterConfigs.
+const TOPIC_RESOURCE: i8 = 2;
+/// The variable with the size in MiB of the segment that the cleaner gets.
+const SEGMENT_MIB: &str = "CLEANED_SEGMENT_MIB";
+
+fn ask<R: Request>(broker: &TestBroker, version: i16, request: &R) -> R::Response {
+    frame::exchange(&mut frame::connect(&broker.bootstrap()).unwrap(), version, request).unwrap()
+}
+
+/// Creates a topic with one partition whose records do not expire.
+fn create_topic(broker: &TestBroker, name: &'static str, configs: &[(&'static str, &'static str)]) {
+    let configs = configs.iter().copied().chain([("retention.ms", "-1")]);
+    let configs =
+        configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: configs.collect(),
+        ..CreatableTopic::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let response = ask(broker, 7, &request);
+    assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+    fetch(broker, name, 0);
+}
+
+/// A batch of one record.
+fn batch(timestamp: Timestamp, key: &str, value: &[u8]) -> Bytes {
+    let mut builder = BatchBuilder::default();
+    builder.push(NewRecord {
+        timestamp,
+        key: Some(key.as_bytes()),
+        value: Some(value),
+        ..NewRecord::default()
+    });
+    builder.build().into_bytes()
+}
+
+fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i64, ErrorCode> {
+    let partition_data =
+        vec![PartitionProduceData { index: 0, records: Some(Records::Bytes(batch.clone())) }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    let response = ask(broker, 9, &request).responses.remove(0).partition_responses.remove(0);
+    if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code.into()) }
+}
+
+/// Fetches from `fetch_offset` on, as soon as the partition serves.
+fn fetch(broker: &TestBroker, topic: &'static str, fetch_offset: i64) -> PartitionData {
+    let partition =
+        FetchPartition { fetch_offset, partition_max_bytes: 4 << 20, ..FetchPartition::default() };
+    let topics =
+        vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..FetchTopic::default() }];
+    let request = FetchRequest { max_bytes: 4 << 20, topics, ..Default::default() };
+    eventually(&format!("a fetch of {topic} at offset {fetch_offset}"), PATIENCE, || {
+        let data = ask(broker, 12, &request).responses.remove(0).partitions.remove(0);
+        (data.error_code == 0).then_some(data)
+    })
+}
+
+fn fetch_bytes(broker: &TestBroker, topic: &'static str, offset: i64) -> Bytes {
+    fetch(broker, topic, offset).records.unwrap().into_bytes().unwrap()
+}
+
+/// The base offsets of all batches from `next` on.
+fn offsets(broker: &TestBroker, topic: &'static str, mut next: i64) -> Vec<i64> {
+    let mut found = Vec::new();
+    loop {
+        let bytes = fetch_bytes(broker, topic, next);
+        if bytes.is_empty() {
+            return found;
+        }
+        for batch in batches(bytes).map(Result::unwrap) {
+            found.push(batch.header().base_offset.0);
+            next = batch.header().next_offset().0;
+        }
+    }
+}
+
+/// A file of the first segment of [`TOPIC`].
+fn segment_file(broker: &TestBroker, extension: &str) -> PathBuf {
+    broker.data().join(format!("{TOPIC}-0/00000000000000000000.{extension}"))
+}
+
+fn has_metric(broker: &TestBroker, sample: &str) -> bool {
+    broker.metrics().unwrap().lines().any(|line| line == sample)
+}
+
+fn set_retention_ms(broker: &TestBroker, value: &'static str) {
+    let config =
+        AlterableConfig { name: "retention.ms".into(), config_operation: 0, value: Some(value.into()) };
+    let resource = AlterConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: TOPIC.into(),
+        configs: vec![config],
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    assert_eq!(ask(broker, 1, &request).responses[0].error_code, 0);
+}
+
+/// The highest resident memory of a process since the last reset.
+fn peak_resident_bytes(process_id: u32) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{process_id}/status")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
+}
+
+#[test]
+fn sole_replica_on_a_full_disk_serves_reads_and_retention_frees_space() {
+    let mount_point = TempDir::with_prefix("milena-disk-").unwrap();
+    let disk = SmallDisk::mount(mount_point.path(), 8 * MIB);
+    let log_dirs = mount_point.path().join("data").display().to_string();
+    let settings = [
+        ("log.dirs", log_dirs.as_str()),
+        ("metadata.log.dir", "{directory}/metadata"),
+        ("log.retention.check.interval.ms", "100"),
+    ];
+    let broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
+    create_topic(&broker, TOPIC, &[("segment.bytes", "1048576"), ("file.delete.delay.ms", "0")]);
+    let large = batch(TIMESTAMP, "key", &vec![b'x'; 300_000]);
+    let acknowledged: Vec<_> = (0..100).map_while(|_| produce(&broker, TOPIC, &large).ok()).collect();
+    // The rejected append has left some free space, which retention must not need.
+    disk.fill();
+    assert_eq!(produce(&broker, TOPIC, &large), Err(ErrorCode::KafkaStorageError));
+    assert!(acknowledged.len() > 10, "{acknowledged:?}");
+    assert_eq!(offsets(&broker, TOPIC, 0), acknowledged);
+    let sample = r#"milena_replica_unavailable{topic="orders",partition="0",reason="directory_full"} 1"#;
+    let was_named = has_metric(&broker, sample);
+
+    set_retention_ms(&broker, "3600000");
+    let offset = eventually("an accepted append", PATIENCE, || produce(&broker, TOPIC, &large).ok());
+    assert_eq!(offset, acknowledged.len() as i64);
+    assert!(fetch(&broker, TOPIC, offset + 1).log_start_offset > 0);
+    assert!(was_named, "the metrics lacked {sample}");
+    assert!(has_metric(&broker, "milena_unavailable_replicas 0"));
+}
+
+#[test]
+fn memory_of_the_cleaner_does_not_grow_with_the_segment() {
+    let segment_mib: u32 = std::env::var(SEGMENT_MIB).map_or(128, |value| value.parse().unwrap());
+    let mut broker = TestBroker::start_with(Flavor::Milena, &[("log.cleaner.backoff.ms", "50")]).unwrap();
+    let configs = [("cleanup.policy", "compact"), ("segment.bytes", "2147483647"), ("segment.ms", "3600000")];
+    create_topic(&broker, TOPIC, &configs);
+    let overwritten = batch(TIMESTAMP, "overwritten", &vec![b'x'; 1_048_400]);
+    let mut kept = Vec::new();
+    for number in 0..segment_mib {
+        produce(&broker, TOPIC, &overwritten).unwrap();
+        kept.push(produce(&broker, TOPIC, &batch(TIMESTAMP, &number.to_string(), b"kept")).unwrap());
+    }
+    kept.push(produce(&broker, TOPIC, &batch(TIMESTAMP, "overwritten", b"kept")).unwrap());
+
+    let process_id = broker.process().id();
+    // The value 5 resets the peak to the present resident memory.
+    fs::write(format!("/proc/{process_id}/clear_refs"), "5").unwrap();
+    let before = broker.process().resident_bytes();
+    // A record beyond `segment.ms` rolls the segment, which the cleaner may then compact.
+    kept.push(produce(&broker, TOPIC, &batch(Timestamp(TIMESTAMP.0 + 7_200_000), "later", b"kept")).unwrap());
+    let segment = segment_file(&broker, "log");
+    eventually("a compacted segment", PATIENCE * segment_mib.div_ceil(128), || {
+        (fs::metadata(&segment).ok()?.len() < MIB).then_some(())
+    });
+    let growth = peak_resident_bytes(process_id).saturating_sub(before);
+    eprintln!("cleaning {segment_mib} MiB raised the resident memory by {} KiB", growth / 1024);
+    assert!(growth <= 16 * MIB, "resident memory grew by {growth} bytes");
+    assert_eq!(offsets(&broker, TOPIC, 0), kept);
+}
