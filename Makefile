@@ -104,6 +104,16 @@ SIM := cargo run --quiet --release --locked --manifest-path tests/sim/Cargo.toml
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
 
+.PHONY: model
+model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
+	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) \
+		cargo test --release --locked -p milena-broker --lib partitions::tests::model
+
+.PHONY: mutants
+mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
+	@cargo mutants --version > /dev/null 2>&1 || cargo install --locked cargo-mutants
+	cargo mutants --in-place --config tests/mutants.toml --package milena-storage --output $(CACHE) $(ARGS)
+
 .PHONY: differential
 differential: kafka binaries ## random requests to both brokers, answers compared: SEED=7 STEPS=20000
 	MILENA_DIFFERENTIAL_SEED=$(or $(SEED),1) MILENA_DIFFERENTIAL_STEPS=$(or $(STEPS),5000) \

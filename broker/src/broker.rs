@@ -164,6 +164,10 @@ impl Broker {
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
         task::keep("connection limits", follow_limits(self.clone(), stop.clone()));
+        let (broker, stopped) = (self.clone(), stop.clone());
+        task::keep("fetch sessions", async move {
+            stopped.run_until_cancelled(crate::api::fetch::session::expire_sessions(&broker)).await;
+        });
         if self.config.access.is_none() && self.image().rule_records().next().is_some() {
             tracing::warn!(
                 "the cluster has rules of access control, which nobody obeys without authorizer.class.name"

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytestring::ByteString;
 use milena_core::config::Properties;
 use milena_core::group::Coordinator;
 use milena_core::machine::Question;
 use milena_core::metadata::{MetadataDelta, MetadataImage, topic_name};
 use milena_core::transaction::{Effect, Transactions};
-use milena_protocol::{ErrorCode, PartitionIndex};
+use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -75,7 +76,11 @@ struct Running<K: Kind> {
     stop: CancellationToken,
     task: JoinHandle<()>,
     started: Instant,
+    /// Deleted topics whose state is not removed yet. One task works on them while there are any.
+    deleted_topics: DeletedTopics,
 }
+
+type DeletedTopics = Arc<Mutex<Vec<(ByteString, TopicId)>>>;
 
 impl<K: Kind> Running<K> {
     fn may_start_again(&self) -> bool {
@@ -250,7 +255,7 @@ impl<K: Kind> Coordinators<K> {
             }
         });
         tracing::debug!(topic = K::TOPIC, %index, "coordinator started");
-        Running { term, calls, ready, stop, task, started: Instant::now() }
+        Running { term, calls, ready, stop, task, started: Instant::now(), deleted_topics: Arc::default() }
     }
 
     fn stop_others(&self, led: &BTreeMap<PartitionIndex, (Term, Led)>) {
@@ -269,18 +274,15 @@ impl<K: Kind> Coordinators<K> {
     fn forget_topics(&self, delta: &MetadataDelta) {
         let deleted: Vec<_> =
             delta.deleted_topics.iter().map(|topic| (topic.name.clone(), topic.id)).collect();
-        let request = if deleted.is_empty() { None } else { K::topics_deleted(deleted) };
-        let Some(request) = request else { return };
-        let coordinators: Vec<_> = self.table().values().map(|running| running.calls.clone()).collect();
-        for calls in coordinators {
-            let request = request.clone();
-            crate::task::spawn(async move {
-                while !calls.is_closed() {
-                    let Some(code) = ask(&calls, request.clone()).await.err() else { return };
-                    tracing::debug!(%code, topic = K::TOPIC, "cannot remove the state of deleted topics yet");
-                    tokio::time::sleep(CLEANUP_RETRY_PAUSE).await;
-                }
-            });
+        if deleted.is_empty() {
+            return;
+        }
+        for running in self.table().values() {
+            let mut pending = running.deleted_topics.lock().unwrap_or_else(PoisonError::into_inner);
+            if pending.is_empty() {
+                crate::task::spawn(remove_state(running.calls.clone(), running.deleted_topics.clone()));
+            }
+            pending.extend(deleted.iter().cloned());
         }
     }
 
@@ -299,6 +301,27 @@ impl<K: Kind> Coordinators<K> {
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, Running<K>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Has a coordinator remove its state of the `pending` topics, until none is left or the coordinator ends.
+async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTopics) {
+    let lock = || pending.lock().unwrap_or_else(PoisonError::into_inner);
+    while !calls.is_closed() {
+        let topics = lock().clone();
+        let count = topics.len();
+        if let Some(request) = K::topics_deleted(topics)
+            && let Err(code) = ask(&calls, request).await
+        {
+            tracing::debug!(%code, topic = K::TOPIC, "cannot remove the state of deleted topics yet");
+            tokio::time::sleep(CLEANUP_RETRY_PAUSE).await;
+            continue;
+        }
+        let mut pending = lock();
+        pending.drain(..count);
+        if pending.is_empty() {
+            return;
+        }
     }
 }
 

@@ -88,8 +88,10 @@ fn serve<R: Served>(
     let changes = broker.config.audit.changes(&context, name::<R>(), &request);
     let is_exempt = R::REACH == Reach::C || OF_LOGIN.contains(&R::KEY) || request.is_of_node();
     let answered = async move {
-        let mut answer = answer(&broker, &context, request).await?;
-        match is_exempt {
+        let mut is_denied = false;
+        let mut answer = answer(&broker, &context, request, &mut is_denied).await?;
+        // Any client can send a request of a node. As in Kafka, a denied one counts against its quota.
+        match is_exempt && !is_denied {
             true => broker.quotas.exempt(&context),
             false => throttle::<R>(&broker, &context, &frame, &mut answer),
         }
@@ -109,6 +111,7 @@ async fn answer<R: Served>(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: R,
+    is_denied: &mut bool,
 ) -> Result<Answer<R::Response>, Close> {
     // Where the active controller alone may answer, and is elsewhere, its answer is passed on.
     let forwarded = match R::REACH {
@@ -122,7 +125,10 @@ async fn answer<R: Served>(
     let finish = match guarded {
         None => None,
         Some(Guarded::Go(finish)) => finish,
-        Some(Guarded::Refused(response)) => return Ok(Answer::Send(response)),
+        Some(Guarded::Refused(response)) => {
+            *is_denied = true;
+            return Ok(Answer::Send(response));
+        }
         Some(Guarded::Last(reason)) => {
             R::handle(broker, context, request).await;
             return Err(Close::because(reason));

@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 
 use milena_client::admin::QuotaMatch;
 use milena_client::{Admin, Options};
+use milena_protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnTransaction,
+};
+use milena_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
@@ -285,6 +289,29 @@ fn replica_id_does_not_exempt_offset_for_leader_epoch_from_the_request_quota() {
     limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
     let request = OffsetForLeaderEpochRequest { replica_id: 7, topics: Vec::new() };
+    eventually("a pause", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
+}
+
+#[test]
+fn denied_request_of_a_node_counts_against_the_request_quota() {
+    let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let broker = start(Flavor::wanted(), &[authorizer, ("allow.everyone.if.no.acl.found", "true")]);
+    limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
+    // Any ACL on the cluster denies the operations that it does not name.
+    let creation = AclCreation {
+        resource_type: 4,
+        resource_name: "kafka-cluster".into(),
+        resource_pattern_type: 3,
+        principal: "User:other".into(),
+        host: "*".into(),
+        operation: 2,
+        permission_type: 3,
+    };
+    let created = Client::new(&broker, "admin").ask(3, &CreateAclsRequest { creations: vec![creation] });
+    assert_eq!(created.results[0].error_code, 0, "{created:?}");
+    let transactions = vec![AddPartitionsToTxnTransaction::default()];
+    let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
+    let mut busy = Client::new(&broker, "busy");
     eventually("a pause", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
 }
 

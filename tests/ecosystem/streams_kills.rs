@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use milena_protocol::messages::create_topics::CreatableTopic;
+use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::metadata::MetadataResponsePartition;
 use milena_protocol::messages::{CreateTopicsRequest, ListOffsetsRequest, MetadataRequest};
@@ -16,6 +17,7 @@ use tempfile::TempDir;
 use crate::{PATIENCE, java, source};
 
 const KILLS_DEFAULT: i32 = 20;
+const KILLS_PER_ABORT: i32 = 10;
 const BROKERS: i32 = 3;
 const PARTITIONS: i32 = 3;
 /// The number of different words.
@@ -35,13 +37,17 @@ const BROKER_SETTINGS: [(&str, &str); 6] = [
     // The records of the harness have an old timestamp.
     ("log.retention.ms", "-1"),
 ];
-const STREAMS_SETTINGS: [&str; 5] = [
+const STREAMS_SETTINGS: [&str; 8] = [
     "replication.factor=3",
     "repartition.purge.interval.ms=1000",
     "topic.internal.segment.bytes=8192",
     "topic.min.cleanable.dirty.ratio=0.01",
     // A batch must fit into a segment.
     "producer.batch.size=2048",
+    // A killed application leaves records of an open transaction, and its successor takes over soon.
+    "producer.linger.ms=0",
+    "consumer.session.timeout.ms=6000",
+    "consumer.heartbeat.interval.ms=1000",
 ];
 
 struct Fixture {
@@ -49,7 +55,7 @@ struct Fixture {
     cluster: TestCluster,
     /// The number of input lines that the brokers have acknowledged.
     lines: usize,
-    _state: TempDir,
+    state: TempDir,
 }
 
 impl Fixture {
@@ -65,10 +71,22 @@ impl Fixture {
         let created = cluster.node(1).ask(7, &request).unwrap();
         assert!(created.topics.iter().all(|topic| topic.error_code == 0), "{created:?}");
         let state = TempDir::with_prefix("milena-streams-").unwrap();
-        let mut command = java();
-        command.arg(source("WordCount.java")).arg(cluster.bootstrap()).arg(state.path());
-        command.arg("exactly_once_v2").args(STREAMS_SETTINGS);
-        Self { streams: Process::start(command).unwrap(), cluster, lines: 0, _state: state }
+        Self { streams: start_streams(&cluster, &state), cluster, lines: 0, state }
+    }
+
+    /// Kills and restarts the application until that has aborted one more transaction in `counts`.
+    fn abort_transaction(&mut self) {
+        let before = count_aborts(&self.cluster);
+        let is_aborted = |_: &i32| {
+            self.feed_until("an open transaction", |cluster| {
+                fetch_counts(cluster).any(|it| it.last_stable_offset < it.high_watermark)
+            });
+            self.streams.kill();
+            self.streams = start_streams(&self.cluster, &self.state);
+            self.await_purge();
+            count_aborts(&self.cluster) > before
+        };
+        assert!((0..10).find(is_aborted).is_some(), "no kill of the application aborted a transaction");
     }
 
     /// Writes input until `condition` holds, so that transactions are open at every kill.
@@ -98,6 +116,30 @@ impl Fixture {
         self.cluster.launch(id).unwrap();
         self.feed_until(&format!("full ISRs after the restart of broker {id}"), is_healthy);
     }
+}
+
+fn start_streams(cluster: &TestCluster, state: &TempDir) -> Process {
+    let mut command = java();
+    command.arg(source("WordCount.java")).arg(cluster.bootstrap()).arg(state.path());
+    command.arg("exactly_once_v2").args(STREAMS_SETTINGS);
+    Process::start(command).unwrap()
+}
+
+/// Fetches all of each partition of `counts` with `read_committed`.
+fn fetch_counts(cluster: &TestCluster) -> impl Iterator<Item = PartitionData> {
+    let fetch = |partition: i32| {
+        let partitions =
+            vec![FetchPartition { partition, partition_max_bytes: i32::MAX, ..Default::default() }];
+        let topics = vec![FetchTopic { topic: "counts".into(), partitions, ..Default::default() }];
+        let request = FetchRequest { isolation_level: 1, topics, ..Default::default() };
+        let mut response = cluster.leader(("counts", partition))?.ask(12, &request).ok()?;
+        response.responses.pop()?.partitions.pop().filter(|data| data.error_code == 0)
+    };
+    (0..PARTITIONS).map(move |partition| eventually("a fetch of counts", PATIENCE, || fetch(partition)))
+}
+
+fn count_aborts(cluster: &TestCluster) -> usize {
+    fetch_counts(cluster).flat_map(|data| data.aborted_transactions).flatten().count()
 }
 
 fn repartition_start(cluster: &TestCluster) -> Option<i64> {
@@ -162,6 +204,9 @@ fn streams_counts_are_exact_while_brokers_are_killed() {
     let mut fixture = Fixture::start();
     for kill in 0..kills {
         fixture.await_purge();
+        if kill % KILLS_PER_ABORT == 0 {
+            fixture.abort_transaction();
+        }
         fixture.kill_and_restart(kill % BROKERS + 1);
         println!("kill {} of {kills}: {} lines of input", kill + 1, fixture.lines);
     }

@@ -187,7 +187,9 @@ impl Machine for Coordinator {
                     turn.out.records.push(GroupRecord::Ended(ended));
                     Reply::EndTransaction
                 }
-                Request::Progress(max) => Reply::Progress(describe::progress(groups, offsets, max)),
+                Request::Progress(max) => {
+                    Reply::Progress(describe::progress(groups, offsets, turn.topics, max))
+                }
                 Request::TopicsDeleted(topics) => {
                     turn.out.records = offsets.of_deleted(&topics);
                     shared::topics_deleted(groups, turn, &topics);

@@ -156,6 +156,11 @@ impl Sessions {
         self.cache.partitions()
     }
 
+    /// Removes the session that was unused longest, if it has expired. Returns whether there was one.
+    pub fn expire_one(&mut self, now: Timestamp) -> bool {
+        self.cache.expire_one(now)
+    }
+
     /// Starts a request: what to read, or the error that answers it at once. `name_of` knows the topics of today.
     pub fn begin(
         &mut self,
@@ -164,7 +169,6 @@ impl Sessions {
         name_of: impl Fn(TopicId) -> Option<ByteString>,
     ) -> Result<Turn, ErrorCode> {
         let SessionRequest { session_id, epoch, uses_topic_ids, is_follower, .. } = request;
-        self.cache.expire_one(now);
         if matches!(epoch, EPOCH_INITIAL | EPOCH_FINAL) {
             self.cache.remove(session_id);
             let kind = match epoch {

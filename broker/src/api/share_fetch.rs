@@ -54,7 +54,7 @@ async fn share_fetch(
     {
         return Err(ErrorCode::InvalidRequest.into());
     }
-    let fetch = fetch_of(broker, context, &request, session.clone());
+    let mut fetch = fetch_of(broker, context, &request, session.clone());
     let advanced = broker.shares.advance(context, &session, epoch);
     if advanced == Err(ErrorCode::ShareSessionLimitReached) {
         // Clients ask again at once.
@@ -75,6 +75,10 @@ async fn share_fetch(
         rejected.extend(error.map(|code| (*partition, code)));
         error.is_none()
     });
+    if rejected.iter().any(|(_, code)| *code == ErrorCode::UnknownTopicId) {
+        // The client must learn of a deleted topic without waiting for records of the others.
+        fetch.deadline = tokio::time::Instant::now();
+    }
     let acquisition_lock_timeout_ms = fetch.settings.lock_ms;
     let acknowledged = acknowledge(broker, access.as_ref(), &session, named, request.is_renew_ack);
     let (mut results, fetched) = join(acknowledged, broker.shares.fetch(fetch, &wanted)).await;

@@ -123,6 +123,12 @@ impl Partition {
         appended
     }
 
+    /// Whether every append has failed for so long that the replica would be closed if another one could take over.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        let since = self.failures.undone_since.load(Ordering::Relaxed);
+        since != 0 && now().ms_since(Timestamp(since)) >= UNDONE_MS_MAX
+    }
+
     /// Closes a replica whose log is intact but which must not continue.
     pub(crate) fn close_for(&self, reason: &str) -> Failure {
         self.close_after_failure(CloseCause { message: reason.to_owned(), is_damage: false })

@@ -44,6 +44,11 @@ pub(crate) struct Opened<'a> {
 const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
+    /// Whether recovery removed batches that followed damage.
+    pub(crate) fn has_removed_batches(&self) -> bool {
+        self.log().repair().is_some_and(|repair| repair.had_batches)
+    }
+
     /// Opens or makes the log in the folder and rebuilds the producers from the newest snapshot and what follows it.
     pub(crate) fn open(opened: Opened<'_>) -> Result<Self, StorageError> {
         let now = now();

@@ -123,7 +123,8 @@ impl Inner {
         let is_online = |log: &Unrenamed| self.dirs.online().any(|dir| dir.folder == log.log_dir);
         // A replica that was assigned to this broker again has taken the log back.
         let is_deleted = |log: &Unrenamed| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
-        let must_retry = |log: &Unrenamed| self.rename_if_same(log).is_err();
+        // A log of that name that is being opened can replace the directory at any moment.
+        let must_retry = |log: &Unrenamed| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
         lock(&self.condemned.unrenamed).retain(|log| is_online(log) && is_deleted(log) && must_retry(log));
     }
 

@@ -23,6 +23,9 @@ pub(super) struct LogToOpen<'a> {
     pub(super) recovery: Option<Recovery>,
 }
 
+/// A stored high watermark that makes a log count as incomplete.
+pub(super) const BEYOND_ANY_END: Offset = Offset(i64::MAX);
+
 /// How an existing log is opened. The default is the recovery after a kill.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Recovery {
@@ -35,6 +38,8 @@ pub(super) struct Recovery {
     /// The recovery point is ignored.
     pub(super) checks_whole_log: bool,
     pub(super) rebuilds_aborted_index: bool,
+    /// No power loss explains missing records.
+    pub(super) has_kept_writes: bool,
 }
 
 impl LogToOpen<'_> {
@@ -46,9 +51,13 @@ impl LogToOpen<'_> {
         self.topic.partition(self.index)
     }
 
-    /// Whether the opened log ends below an offset that its checkpoints call committed.
+    /// Whether the opened log ends below an offset that its checkpoints call committed. The stored high watermark is some
+    /// seconds old, so batches that recovery found after damage count as committed too.
     pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
-        let checkpoints = self.dir.checkpoints();
+        let mut checkpoints = self.dir.checkpoints();
+        if self.recovery.is_some_and(|it| it.has_kept_writes) && partition.has_removed_batches() {
+            checkpoints.set(File::HighWatermarks, &partition.key, BEYOND_ANY_END);
+        }
         let committed =
             [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, &partition.key));
         committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())

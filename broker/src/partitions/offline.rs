@@ -5,7 +5,7 @@
 //! | not created | a new log could not be created | [`CLOSED`], if another replica can lead | when a retry succeeds |
 //! | unopened | recovery failed, or the log may be in a failed directory | [`CLOSED`] | when a retry succeeds |
 //! | closed | a change failed and was not undone | [`CLOSED`] | as unopened, once the metadata shows the report |
-//! | incomplete | the log ends below its high watermark | [`INCOMPLETE`] | once the metadata shows the report, and see below |
+//! | incomplete | the log ends below its high watermark, or had batches after damage | [`INCOMPLETE`] | once the metadata shows the report, and see below |
 //!
 //! A closed replica waits for the metadata because it must not lead again in the same epoch: its log and its pending ISR
 //! change are no longer the same. An incomplete one keeps its stored high watermark until then, so the next start finds the
@@ -92,6 +92,8 @@ impl Inner {
                     log_end,
                     "log has lost committed records; reporting it to the controller"
                 );
+                // The next start must find the loss too. The periodic work repeats a failed write.
+                log.dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]).ok();
                 State::Incomplete(Arc::new(partition))
             }
             Err(error) => {
@@ -130,7 +132,11 @@ impl Inner {
         let dir = partition.dir();
         dir.checkpoints().update(&File::ALL, partition);
         let is_damaged = partition.close_cause().is_some_and(|cause| cause.is_damage);
-        let recovery = Some(Recovery { rebuilds_aborted_index: is_damaged, ..Recovery::default() });
+        let recovery = Some(Recovery {
+            rebuilds_aborted_index: is_damaged,
+            has_kept_writes: true,
+            ..Recovery::default()
+        });
         let failures = partition.recent_failures().saturating_add(1);
         let replica = OfflineReplica::new(partition.key.clone(), dir, State::Closed, recovery, failures);
         self.offline().insert((partition.topic_id, partition.index), replica);
@@ -196,7 +202,7 @@ impl Inner {
         };
         let awaits_leader = || {
             assigned.leader == NodeId::NONE
-                && replica.dir.has_kept_writes()
+                && replica.recovery.is_some_and(|it| it.has_kept_writes)
                 && assigned.replicas.iter().any(may_have_records)
         };
         replica.dir.is_online()

@@ -10,13 +10,13 @@ use anyhow::Context as _;
 use milena_core::config::broker::log;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
-use milena_protocol::{Offset, Uuid};
+use milena_protocol::Uuid;
 use milena_storage::PartitionKey;
 use milena_storage::dir::{self, DELETED_SUFFIX};
 use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
-use super::hosting::{LogToOpen, Recovery};
+use super::hosting::{BEYOND_ANY_END, LogToOpen, Recovery};
 use super::{Hosted, Inner, LogDir, Partitions, key};
 use crate::metrics::StorageMetrics;
 use crate::partition::log_of_future;
@@ -26,8 +26,6 @@ use crate::task::{self, in_parallel};
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Ending of the folder of a log that the metadata does not know.
 const STRAY_SUFFIX: &str = "-stray";
-/// A stored high watermark that makes a log count as incomplete.
-const BEYOND_ANY_END: Offset = Offset(i64::MAX);
 /// Between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -267,6 +265,7 @@ impl Inner {
                 has_topic_id,
                 checks_whole_log: false,
                 rebuilds_aborted_index: self.rebuilds_aborted_indexes,
+                has_kept_writes: dir.has_kept_writes(),
             };
             (key, recovery)
         };

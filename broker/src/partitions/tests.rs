@@ -20,6 +20,7 @@ mod dirs;
 mod lost;
 mod model;
 mod moves;
+mod offline;
 
 const TOPIC: &str = "truck_gps";
 
@@ -183,7 +184,7 @@ async fn log_that_could_not_be_renamed_is_not_taken_for_the_next_topics() {
     partitions.apply(&second);
     assert_eq!(produce(&sole(&partitions), crate::partition::now()), Offset(0));
     let entries = disk.list(Path::new("/memory/data")).unwrap();
-    assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
+    assert!(entries.iter().any(|entry| entry.name.ends_with("-delete")), "{entries:?}");
 }
 
 #[tokio::test]

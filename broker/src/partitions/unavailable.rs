@@ -23,7 +23,9 @@ pub(crate) enum Reason {
     Closed,
     /// The log cannot be recovered or created.
     CannotOpen,
-    /// The log has lost committed records, and the metadata does not show that yet.
+    /// The last append failed, and none has succeeded for some seconds.
+    CannotAppend,
+    /// The log has lost committed records.
     Incomplete,
     /// The log is gone and must not be created again yet.
     Missing,
@@ -39,6 +41,7 @@ impl Reason {
         match self {
             Self::Closed => "closed",
             Self::CannotOpen => "cannot_open",
+            Self::CannotAppend => "cannot_append",
             Self::Incomplete => "incomplete",
             Self::Missing => "missing",
             Self::DirectoryFailed => "directory_failed",
@@ -52,8 +55,10 @@ impl Reason {
             Some(Self::DirectoryFailed)
         } else if partition.close_cause().is_some() {
             Some(Self::Closed)
+        } else if dir.health.is_full() {
+            Some(Self::DirectoryFull)
         } else {
-            dir.health.is_full().then_some(Self::DirectoryFull)
+            partition.keeps_failing().then_some(Self::CannotAppend)
         }
     }
 
@@ -124,7 +129,8 @@ mod tests {
         partitions.apply(&mk_image_of(TOPIC, 1));
         assert_eq!(listed(&partitions), ["orders-0 cannot_open"]);
         disk.refuse(Call::Open, None);
-        partitions.resume();
+        partitions.report_failures();
+        partitions.reopen_logs();
         assert!(listed(&partitions).is_empty());
     }
 
@@ -133,7 +139,8 @@ mod tests {
         let partitions = open(&MemDisk::new(), &mk_image_of(TOPIC, 1)).await;
         partitions.of(TOPIC, PartitionIndex(0)).unwrap().close_for("a test");
         assert_eq!(listed(&partitions), ["orders-0 closed"]);
-        partitions.resume();
+        partitions.report_failures();
+        partitions.reopen_logs();
         assert_eq!(listed(&partitions), ["orders-0 closed"]);
     }
 
@@ -144,7 +151,8 @@ mod tests {
         let source = std::io::Error::from_raw_os_error(Errno::NOSPC.raw_os_error());
         dir.health.report(&StorageError::Io { action: "write", path: dir.folder.clone(), source });
         assert_eq!(listed(&partitions), ["orders-0 directory_full"]);
-        partitions.resume();
+        partitions.report_failures();
+        partitions.reopen_logs();
         assert!(listed(&partitions).is_empty());
         dir.health.fail("a test");
         assert_eq!(listed(&partitions), ["orders-0 directory_failed"]);

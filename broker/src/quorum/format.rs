@@ -109,7 +109,9 @@ fn join_or_leave(
 ) -> anyhow::Result<Option<Uuid>> {
     match known.and_then(|known| join(config, disk, meta, (folder, known))) {
         Ok(id) => Ok(Some(id)),
-        Err(error) if matches!(error.downcast_ref(), Some(StorageError::Io { .. })) => {
+        // A lack of file descriptors says nothing about the directory, so it fails the start.
+        Err(error) if matches!(error.downcast_ref(), Some(io @ StorageError::Io { .. }) if !io.is_out_of_files()) =>
+        {
             let error = format!("{error:#}");
             tracing::error!(folder = %folder.display(), error, "log directory is offline until the next start");
             Ok(None)

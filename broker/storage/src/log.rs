@@ -143,6 +143,8 @@ pub struct Repair {
     pub position: u64,
     /// The bytes that were removed from this segment and the later ones.
     pub bytes: u64,
+    /// Batches followed the damage. An interrupted write leaves none, unless the machine lost power.
+    pub had_batches: bool,
     /// The damage.
     pub reason: String,
     /// The files that hold the removed bytes.

@@ -1,6 +1,6 @@
 //! Avro's binary encoding as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_avro_fast::Schema;
 use serde_avro_fast::de::DeserializerState;
@@ -43,15 +43,22 @@ impl Avro {
 /// A namespace and a name.
 type Name<'a> = (&'a str, &'a str);
 
-/// The field types of each record; `None` for a union, an array or a map.
 #[derive(Default)]
-struct Records<'a>(BTreeMap<Name<'a>, Vec<Option<Name<'a>>>>);
+struct Records<'a> {
+    /// The field types of each record; `None` for a union, an array or a map.
+    fields: BTreeMap<Name<'a>, Vec<Option<Name<'a>>>>,
+    /// Names without their namespace: of arrays and maps, and of the types that are referred to.
+    containers: BTreeSet<&'a str>,
+    references: BTreeSet<&'a str>,
+}
 
 impl<'a> Records<'a> {
     /// Adds the records that `node` defines, and returns the name of its own type.
     fn add(&mut self, node: &'a Value, namespace: &'a str) -> Result<Option<Name<'a>>, String> {
         if let Some(reference) = node.as_str() {
-            return Ok(Some(qualify(reference, namespace)));
+            let name = qualify(reference, namespace);
+            self.references.insert(name.1);
+            return Ok(Some(name));
         }
         for child in node.as_array().into_iter().flatten().chain(node.get("items")).chain(node.get("values"))
         {
@@ -60,22 +67,29 @@ impl<'a> Records<'a> {
         let Some(name) = node["name"].as_str() else { return Ok(None) };
         let name = qualify(name, node["namespace"].as_str().unwrap_or(namespace));
         check_name(name.0.len() + name.1.len())?;
+        if matches!(node["type"].as_str(), Some("array" | "map")) {
+            self.containers.insert(name.1);
+        }
         for field in node["fields"].as_array().into_iter().flatten() {
             // The parser also accepts a field in the form `[name, type]`.
             let kind = self.add(field.get("type").unwrap_or(&field[1]), name.0)?;
-            self.0.entry(name).or_default().push(kind);
+            self.fields.entry(name).or_default().push(kind);
         }
         Ok(Some(name))
     }
 
     fn check_expansion(&self) -> Result<(), String> {
-        let (mut pending, mut count) = (Vec::from_iter(self.0.values()), 0);
+        // Avro has no such references. The parser accepts them, and then expands them without a limit.
+        if let Some(name) = self.containers.intersection(&self.references).next() {
+            return Err(format!("it refers to the array or map {name} by name"));
+        }
+        let (mut pending, mut count) = (Vec::from_iter(self.fields.values()), 0);
         while let Some(fields) = pending.pop() {
             count += fields.len();
             if count > EXPANDED_FIELDS_MAX {
                 return Err(format!("its nested records have more than {EXPANDED_FIELDS_MAX} fields"));
             }
-            pending.extend(fields.iter().flatten().filter_map(|name| self.0.get(name)));
+            pending.extend(fields.iter().flatten().filter_map(|name| self.fields.get(name)));
         }
         Ok(())
     }

@@ -22,6 +22,8 @@ const MAIN: &str = "registered-schema.proto";
 const FIELD_NUMBER_MAX: u32 = 2047;
 /// `import public` statements in all files of a schema. The compiler follows every path through them.
 const PUBLIC_IMPORTS_MAX: usize = 24;
+/// Bytes of options that the parser may copy for the ranges of `extensions` statements in one file.
+const COPIED_OPTION_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Protobuf(FileDescriptor);
@@ -37,6 +39,9 @@ impl FileResolver for Resolver {
         let source = if name == MAIN { Some(&self.sources.main) } else { self.sources.references.get(name) };
         let Some(source) = source else { return GoogleFileResolver::new().open_file(name) };
         check_name(longest_name_bytes(source)).map_err(protox::Error::new)?;
+        if copied_option_bytes(source) > COPIED_OPTION_BYTES_MAX {
+            return Err(protox::Error::new("it has too many extension ranges with options"));
+        }
         let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
         self.public_imports.set(self.public_imports.get() + file.public_dependency.len());
         if self.public_imports.get() > PUBLIC_IMPORTS_MAX {
@@ -93,29 +98,56 @@ fn prepare_scope(
 /// An upper bound for the length of every name in `source`, which the parser already copies for each field of an
 /// `extend`. Blanks and comments can stand inside a dotted name, so only punctuation ends one.
 fn longest_name_bytes(source: &str) -> usize {
-    let (mut rest, mut current, mut longest) = (source, 0_usize, 0_usize);
-    while let Some(first) = rest.chars().next() {
-        let after = &rest[first.len_utf8()..];
-        let mut is_escaped = false;
-        let ends_string = |letter: char| {
-            let ends = letter == '\n' || letter == first && !is_escaped;
-            is_escaped = letter == '\\' && !is_escaped;
-            ends
-        };
-        let skipped = match first {
-            '#' | '/' if first == '#' || after.starts_with('/') => after.split_once('\n'),
-            '/' if after.starts_with('*') => after[1..].split_once("*/"),
-            '"' | '\'' => after.split_once(ends_string),
-            _ => {
-                let is_separator = ";{},=:".contains(first);
-                current = if is_separator { 0 } else { current + usize::from(!first.is_whitespace()) };
-                Some(("", after))
-            }
-        };
-        rest = skipped.map_or("", |(_, rest)| rest);
-        longest = longest.max(current);
+    let mut current = 0;
+    let length = |(_, letter): (usize, char)| {
+        current = if ";{},=:".contains(letter) { 0 } else { current + usize::from(!letter.is_whitespace()) };
+        current
+    };
+    code_of(source).map(length).max().unwrap_or(0)
+}
+
+/// The parser copies the options of an `extensions` statement for each comma before them. This counts them in all statements.
+fn copied_option_bytes(source: &str) -> usize {
+    let (mut commas, mut depth, mut start, mut copied) = (0_usize, 0_usize, 0, 0_usize);
+    for (position, letter) in code_of(source) {
+        match (letter, depth) {
+            ('[', 0) => (start, depth) = (position, 1),
+            ('[', _) => depth += 1,
+            (']', 1) => (copied, depth) = (copied.saturating_add(commas.saturating_mul(position - start)), 0),
+            (']', 2..) => depth -= 1,
+            (',', 0) => commas += 1,
+            (';' | '{' | '}', 0) => commas = 0,
+            _ => {}
+        }
     }
-    longest
+    copied
+}
+
+/// The characters of `source` outside of comments and strings, with their positions.
+fn code_of(source: &str) -> impl Iterator<Item = (usize, char)> {
+    let mut rest = source;
+    std::iter::from_fn(move || {
+        loop {
+            let first = rest.chars().next()?;
+            let (position, after) = (source.len() - rest.len(), &rest[first.len_utf8()..]);
+            let mut is_escaped = false;
+            let ends_string = |letter: char| {
+                let ends = letter == '\n' || letter == first && !is_escaped;
+                is_escaped = letter == '\\' && !is_escaped;
+                ends
+            };
+            let skipped = match first {
+                '#' | '/' if first == '#' || after.starts_with('/') => after.split_once('\n'),
+                '/' if after.starts_with('*') => after[1..].split_once("*/"),
+                '"' | '\'' => after.split_once(ends_string),
+                _ => {
+                    rest = after;
+                    return Some((position, first));
+                }
+            };
+            rest = skipped.map_or("", |(_, rest)| rest);
+        }
+    })
 }
 
 fn path(payload: &mut &[u8]) -> Option<Vec<usize>> {

@@ -93,7 +93,9 @@ async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
     let many_symbols = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols});
     let long_namespace =
         serde_json::json!({"type": "fixed", "name": "F", "namespace": "n".repeat(2000), "size": 1});
-    for text in [doubling_records(21), many_symbols.to_string(), long_namespace.to_string()] {
+    let array_of_itself = r#"{"type": "array", "name": "A", "items": "A"}"#.to_owned();
+    for text in [doubling_records(21), array_of_itself, many_symbols.to_string(), long_namespace.to_string()]
+    {
         assert!(compiled("AVRO", &text, &[]).await.is_err(), "{text:.100}");
     }
 }
@@ -101,10 +103,13 @@ async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
 #[tokio::test]
 async fn protobuf_schemas_that_are_expensive_to_compile_are_rejected() {
     let name = "M".repeat(400);
+    let ranges: Vec<_> = (1..200).map(|number| number.to_string()).collect();
+    let declaration = format!("declaration = {{ number: 1 full_name: '{name}' }}");
     for text in [
         format!("package a{};", ".a".repeat(2000)),
         format!("package a{};", " /* ; */ . a".repeat(2000)),
         format!("message {name} {{ message {name} {{}} }}"),
+        format!("message M {{ extensions {} [{declaration}]; }}", ranges.join(",")),
     ] {
         assert!(compiled("PROTOBUF", &text, &[]).await.is_err(), "{text:.100}");
     }

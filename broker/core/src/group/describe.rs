@@ -6,7 +6,8 @@ use milena_protocol::{ErrorCode, PartitionIndex};
 use super::Turn;
 use super::classic::{ClassicGroup, State};
 use super::modern::ModernGroup;
-use super::offsets::Offsets;
+use super::modern::topics::Topics;
+use super::offsets::{Offsets, is_of};
 use super::record::GroupRecord;
 use super::request::{Described, Description, ListFilter, Listed, Progress};
 use super::table::Groups;
@@ -70,13 +71,13 @@ fn listed(group: &ClassicGroup) -> Listed {
 }
 
 /// The first `max` groups, with as many offsets in all.
-pub(super) fn progress(groups: &Groups, offsets: &Offsets, max: usize) -> Vec<Progress> {
+pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max: usize) -> Vec<Progress> {
     let mut room = max;
     let classic = groups.classics().map(|group| (&group.id, group.members.len(), group.generation));
     let modern = groups.moderns().map(|group| (&group.id, group.len(), group.epoch));
     let all = classic.chain(modern).chain(groups.foreigners().map(|(id, _)| (id, 0, 0)));
     let progress = |(id, members, generation): (&ByteString, usize, i32)| {
-        let offsets = offsets.of_group(id).take(room);
+        let offsets = offsets.of_group(id).filter(|(topic, _, it)| is_of(it, topics.id_of(topic))).take(room);
         let offsets = offsets.map(|(topic, partition, committed)| {
             (topic.clone(), PartitionIndex(partition), committed.offset)
         });

@@ -281,7 +281,8 @@ impl Offsets {
     }
 }
 
-fn is_of(committed: &Committed, topic: TopicId) -> bool {
+/// Whether an offset can belong to the topic with this id. Offsets that were stored without an id belong to any.
+pub(super) fn is_of(committed: &Committed, topic: TopicId) -> bool {
     committed.topic_id.is_zero() || topic.is_zero() || committed.topic_id == topic
 }
 

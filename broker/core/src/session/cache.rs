@@ -84,13 +84,10 @@ impl Cache {
         true
     }
 
-    /// Removes at most one idle session, so that a single request does not pay for all of them.
-    pub(super) fn expire_one(&mut self, now: Timestamp) {
-        if let Some(&(last_used, id)) = self.by_last_use.first()
-            && now.ms_since(last_used) > IDLE_MS_MAX
-        {
-            self.remove(id);
-        }
+    pub(super) fn expire_one(&mut self, now: Timestamp) -> bool {
+        let idle =
+            self.by_last_use.first().copied().filter(|(last_used, _)| now.ms_since(*last_used) > IDLE_MS_MAX);
+        idle.inspect(|(_, id)| self.remove(*id)).is_some()
     }
 
     /// Takes in a session for which there is room, under a new positive id.

@@ -339,6 +339,7 @@ fn abandoned_sessions_expire_in_a_cache_that_is_not_full() {
     for epoch in 1..=60 {
         broker.now.0 += 60_000;
         broker.go_on(active, epoch, &[mk_outcome(0, HW)]);
+        assert_eq!(broker.sessions.expire_one(broker.now), epoch == 11);
     }
     assert_eq!(broker.sessions.partitions(), 1);
     assert_eq!(broker.begin(mk_request(abandoned, 1, &[])), Err(ErrorCode::FetchSessionIdNotFound));

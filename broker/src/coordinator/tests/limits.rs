@@ -99,7 +99,15 @@ async fn removal_of_a_deleted_topic_is_retried_after_a_rejected_append() {
     let memory = Memory::default();
     let (calls, stop, ready) = begin(&memory, DEADLINE);
     let (term, task) = ((topic.id, LeaderEpoch(0)), tokio::spawn(async {}));
-    let running = Running { term, calls: calls.clone(), ready, stop, task, started: Instant::now() };
+    let running = Running {
+        term,
+        calls: calls.clone(),
+        ready,
+        stop,
+        task,
+        started: Instant::now(),
+        deleted_topics: Arc::default(),
+    };
     coordinators.table().insert(PartitionIndex(0), running);
     let mut request = offsets(5);
     request.topics[0].id = topic.id;

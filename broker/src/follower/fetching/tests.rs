@@ -19,6 +19,14 @@ use crate::throttle::Throttles;
 
 const DATA: &str = "/memory/data";
 const KEY: Key = Key { topic_id: TopicId(Uuid::from_u128(1 << 64 | 1)), partition: PartitionIndex(0) };
+const SETTINGS: FetcherSettings = FetcherSettings {
+    node_id: NodeId(1),
+    wait_ms_max: 500,
+    bytes_min: 1,
+    response_bytes_max: 1 << 20,
+    partition_bytes_max: 1 << 20,
+    backoff_ms: 1_000,
+};
 
 /// The folder of a log is not synced before the other end of `gate` is dropped.
 #[derive(Debug)]
@@ -127,15 +135,7 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     partitions.apply(&image);
     let partition = partitions.of_id(KEY.topic_id, KEY.partition).unwrap();
 
-    let settings = FetcherSettings {
-        node_id: NodeId(1),
-        wait_ms_max: 500,
-        bytes_min: 1,
-        response_bytes_max: 1 << 20,
-        partition_bytes_max: 1 << 20,
-        backoff_ms: 1_000,
-    };
-    let fetching = Fetching::new(NodeId(2), settings, throttle);
+    let fetching = Fetching::new(NodeId(2), SETTINGS, throttle);
     fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
     let done = tokio::spawn(async move {
         // The one thread that could do it runs this.
@@ -145,4 +145,25 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     done.await.unwrap();
     assert!(partition.dir().is_online(), "nobody ran while the disk was waited for");
     assert_eq!(partition.log_end_offset(), Offset(1));
+}
+
+#[tokio::test]
+async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
+    let (image, epoch) = (mk_image(), LeaderEpoch(0));
+    let config = Config::load(None, &[], std::iter::empty()).unwrap();
+    let fetching =
+        Fetching::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
+    let open = async || {
+        let partitions = crate::partitions::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
+        partitions.apply(&image);
+        partitions.of_id(KEY.topic_id, KEY.partition).unwrap()
+    };
+    let (closed, reopened) = (open().await, open().await);
+    fetching.follow(KEY, closed.clone(), epoch);
+    fetching.on_position(&closed, epoch, Err(StepError::Failed));
+    assert!(fetching.next_request(1).is_none());
+    assert!(!fetching.follows(KEY, &reopened, epoch));
+    fetching.follow(KEY, reopened, epoch);
+    fetching.on_position(&closed, epoch, Err(StepError::Failed));
+    assert!(fetching.next_request(1).is_some());
 }

@@ -8,10 +8,10 @@ use milena_storage::disk::Survival;
 use super::dirs::{FOLDERS, IDS, mk_image, names, of, open};
 use super::*;
 
-const NOBODY: i32 = -1;
+pub(super) const NOBODY: i32 = -1;
 
 /// The partition `index` with this leader, on brokers 1 and 2; the replica of 1 is in `directory`.
-fn led(image: &MetadataImage, index: i32, leader: i32, directory: Uuid) -> MetadataImage {
+pub(super) fn led(image: &MetadataImage, index: i32, leader: i32, directory: Uuid) -> MetadataImage {
     let mut image = image.clone();
     let change = PartitionChangeRecord {
         partition_id: index,
@@ -27,7 +27,7 @@ fn led(image: &MetadataImage, index: i32, leader: i32, directory: Uuid) -> Metad
 }
 
 /// A disk on which this broker has written to one partition in each directory, and the image of the next start.
-async fn mk_written() -> (MemDisk, MetadataImage) {
+pub(super) async fn mk_written() -> (MemDisk, MetadataImage) {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
     let partitions = open(&disk, &image, &[]).await;
     (0..2).for_each(|index| {
@@ -38,7 +38,7 @@ async fn mk_written() -> (MemDisk, MetadataImage) {
     (disk, image)
 }
 
-fn reported(partitions: &Partitions) -> Vec<(i32, Uuid)> {
+pub(super) fn reported(partitions: &Partitions) -> Vec<(i32, Uuid)> {
     partitions.assignments().waiting().iter().map(|((_, index), id)| (index.0, *id)).collect()
 }
 

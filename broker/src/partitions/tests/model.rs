@@ -6,6 +6,8 @@
 //!
 //! `MILENA_MODEL_CASES` and `MILENA_MODEL_SEED` select the cases (`make model`).
 
+use std::cell::Cell;
+
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
 use rustix::io::Errno;
@@ -25,6 +27,8 @@ mod steps;
 const CASES: u32 = 1_500;
 /// For this many random sequences, one short sequence is run with every single failure.
 const CASES_PER_EXHAUSTIVE_CASE: u32 = 250;
+/// Directories have random names, which change what a power loss keeps. A case may therefore fail only in some runs.
+const RUNS_WHILE_SHRINKING: u32 = 8;
 
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
     let value = std::env::var(name).ok()?;
@@ -39,8 +43,11 @@ fn check(cases_divisor: u32, strategy: impl Strategy<Value = Case>, test: impl F
         failure_persistence: None,
         ..Config::default()
     };
+    let is_shrinking = Cell::new(false);
     let result = TestRunner::new(config).run(&strategy, |case| {
-        test(&case);
+        let was_shrinking = is_shrinking.replace(true);
+        (0..if was_shrinking { RUNS_WHILE_SHRINKING } else { 1 }).for_each(|_| test(&case));
+        is_shrinking.set(was_shrinking);
         Ok(())
     });
     match result {

@@ -130,8 +130,8 @@ impl Log {
         {
             self.replay_into(writer, &mut ())?;
         }
-        let bytes = batches.iter().map(|placed| placed.batch.size_bytes() as u64).sum();
-        if let Some(base_offset) = self.base_of_next_segment(writer, &active, batches, bytes, now) {
+        let bytes: u64 = batches.iter().map(|placed| placed.batch.size_bytes() as u64).sum();
+        if let Some(base_offset) = self.base_of_next_segment(writer, &active, batches, now) {
             active = self.roll(writer, base_offset, now, producers)?;
         }
         if u64::from(active.end().position) + bytes > SEGMENT_BYTES_MAX {

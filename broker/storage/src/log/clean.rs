@@ -138,11 +138,7 @@ impl Cleaning<'_> {
 
     /// The next segments to be made one.
     pub fn next_group(&mut self) -> Option<Group> {
-        let group = self.groups.pop_front()?;
-        // A segment in the list keeps its files open and its disk space in use.
-        let first = group.segments.first()?.base_offset;
-        Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= first);
-        Some(group)
+        self.groups.pop_front()
     }
 
     /// Writes what stays of `group` and makes it durable.
@@ -155,6 +151,8 @@ impl Cleaning<'_> {
         cleaned: &mut Cleaned,
         pace: &mut Pace<'_>,
     ) -> Result<(), StorageError> {
+        // A replaced segment in the list would keep its files open and its disk space in use.
+        Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
         for segment in &group.segments {
             each_batch(segment, 0, pace, |position, batch| {
                 let fate = self.pass(segment, position, batch)?;

@@ -218,7 +218,7 @@ impl<'a> Recovery<'a> {
             let Checked { header, .. } = checked?;
             let next_position = end.position + crate::segment::batch_size(&header);
             let is_indexed = from > 0 && end.position == from;
-            if !is_indexed && !self.follows(segment, end.offset, &header, next_position, next)? {
+            if !is_indexed && !self.follows(segment, end, &header, next)? {
                 return Ok(Some(format!(
                     "batch has the base offset {} after offset {}",
                     header.base_offset, end.offset
@@ -238,9 +238,8 @@ impl<'a> Recovery<'a> {
     fn follows(
         &self,
         segment: &Segment,
-        end: Offset,
+        SegmentEnd { position, offset: end }: SegmentEnd,
         header: &BatchHeader,
-        next_position: u32,
         next_segment: Option<Offset>,
     ) -> Result<bool, StorageError> {
         if header.base_offset < end
@@ -252,7 +251,9 @@ impl<'a> Recovery<'a> {
         if header.base_offset == end || self.opening.one_unsynced_batch {
             return Ok(header.base_offset == end);
         }
-        let next = header_at(segment, next_position, u32::MAX)?.map(|it| it.base_offset).or(next_segment);
+        let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?
+            .map(|it| it.base_offset)
+            .or(next_segment);
         Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next)))
     }
 
@@ -296,6 +297,8 @@ impl<'a> Recovery<'a> {
         let position = u64::from(segment.end().position);
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
+        let had_batches =
+            later.iter().any(|it| it.log_bytes > 0) || find_whole_batch(segment, position)?.is_some();
         let mut side_files = SideFiles::new(self.disk, self.folder, self.opening.now);
         later.iter().rev().try_for_each(|listed| side_files.take_segment(listed))?;
         side_files.copy_tail(segment)?;
@@ -303,7 +306,8 @@ impl<'a> Recovery<'a> {
         segment.cut_to_end()?;
         // If the next crash lost the truncation, old batches could seem to follow new ones.
         segment.sync()?;
-        self.repair = Some(Repair { path: segment.path.clone(), position, bytes, reason, side_files });
+        self.repair =
+            Some(Repair { path: segment.path.clone(), position, bytes, had_batches, reason, side_files });
         Ok(())
     }
 

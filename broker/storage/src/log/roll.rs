@@ -37,7 +37,6 @@ impl Log {
         writer: &Writer,
         active: &Segment,
         batches: &[Placed<'_>],
-        bytes: u64,
         now: Timestamp,
     ) -> Option<Offset> {
         let (first, last, end) = (batches.first()?, batches.last()?, active.end());
@@ -51,6 +50,7 @@ impl Log {
             }
             _ => now.ms_since(writer.opened),
         };
+        let bytes: u64 = batches.iter().map(|placed| placed.batch.size_bytes() as u64).sum();
         let index_bytes_max = writer.config.index_bytes_max as usize;
         let is_full = u64::from(end.position) + bytes > u64::from(writer.config.segment_bytes)
             || !reaches(active.base_offset)

@@ -172,6 +172,10 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
                 usize::try_from(size - start).unwrap_or(usize::MAX).min(CHECK_BYTES + BATCH_HEADER_BYTES)
             ];
         let read = segment.read_at(&mut chunk, start)?;
+        if chunk.iter().fold(0, |all, byte| all | byte) == 0 {
+            // The rest of a preallocated segment.
+            continue;
+        }
         for at in 0..read.min(CHECK_BYTES) {
             let position = start + at as u64;
             let fits = |header: BatchHeader| position + u64::from(batch_size(&header)) <= size;

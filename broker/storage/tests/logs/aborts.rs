@@ -14,6 +14,8 @@ use crate::support::{FOLDER, append, files, open, overwrite, segment_file, stop}
 const ENTRY_BYTES: u64 = 34;
 const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
 
+type Damage<'a> = &'a dyn Fn(&MemDisk);
+
 fn builder(producer: i64) -> BatchBuilder {
     BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), 0).transactional()
 }
@@ -182,7 +184,7 @@ fn durable_index_is_rebuilt_on_request_and_where_files_show_a_loss() {
     let aborted = transact(&log, 30);
     let (clean, second) = (stop(&log), files(&disk, ".txnindex").remove(1));
     let lose = |disk: &MemDisk| disk.remove_file(&second).unwrap();
-    let cases: [(&dyn Fn(&MemDisk), bool); 5] = [
+    let cases: [(Damage<'_>, bool); 5] = [
         (&lose, true),
         (&|disk| disk.open(&second, Open::Existing).unwrap().set_len(17).unwrap(), false),
         (&|disk| (lose(disk), disk.remove_file(&second.with_extension("index")).unwrap()).0, false),
@@ -225,7 +227,7 @@ fn damaged_or_missing_entry_is_an_error_and_not_a_commit() {
     transact(&log, 2);
     let (path, lookup) = (segment_file(0, "txnindex"), || log.aborted_transactions(Offset(0), Offset(4)));
     disk.open(&path, Open::Existing).unwrap().set_len(ENTRY_BYTES).unwrap();
-    assert!(matches!(lookup(), Err(StorageError::Io { .. })));
+    assert!(matches!(lookup(), Err(StorageError::Corrupt { .. })));
     overwrite(&disk, &path, ENTRY_BYTES, &[0; 34]);
     assert!(matches!(lookup(), Err(StorageError::Corrupt { position: ENTRY_BYTES, .. })));
     assert!(log.is_closed());
@@ -239,16 +241,6 @@ fn entries_beyond_the_end_of_a_shortened_log_do_not_hide_later_commits() {
     let opening = stop(&log);
     disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(0).unwrap();
     assert_eq!(all(&mk_large_log(&disk, opening)), []);
-}
-
-#[test]
-fn index_that_became_shorter_closes_the_log() {
-    let disk = MemDisk::new();
-    let log = mk_large_log(&disk, Opening::default());
-    transact(&log, 2);
-    disk.open(&segment_file(0, "txnindex"), Open::Existing).unwrap().set_len(ENTRY_BYTES).unwrap();
-    assert!(matches!(log.aborted_transactions(Offset(0), Offset(4)), Err(StorageError::Corrupt { .. })));
-    assert!(log.is_closed());
 }
 
 #[test]

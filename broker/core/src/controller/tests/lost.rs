@@ -3,7 +3,7 @@
 use super::brokers::Cluster;
 use super::*;
 use crate::controller::ProcessGone;
-use crate::metadata::directory::{LOST, UNASSIGNED};
+use crate::metadata::directory::{CLOSED, INCOMPLETE, LOST, UNASSIGNED};
 
 /// The second directory of a broker.
 fn second(broker: i32) -> Uuid {
@@ -157,4 +157,16 @@ fn broker_that_is_away_does_not_hold_up_a_leader_that_lives() {
     assert_eq!(cluster.state(0), (1, vec![1, 2, 3], vec![]), "1 may be gone, too");
     cluster.heartbeat(cluster.mk_heartbeat(1)).1.unwrap();
     assert_eq!(cluster.state(0), (1, vec![1, 3], vec![]));
+}
+
+#[test]
+fn last_replica_in_sync_stays_eligible_if_its_log_is_closed_but_not_if_it_is_incomplete() {
+    for (report, eligible, leader) in [(CLOSED, vec![2, 1], 1), (INCOMPLETE, vec![2], -1)] {
+        let mut cluster = Cluster::with_two_directories();
+        [3, 2].into_iter().for_each(|id| cluster.register_with(id, true, &[directory(id), second(id)]));
+        cluster.assign(1, report, None, 0).unwrap();
+        assert_eq!(cluster.state(0), (-1, vec![], eligible));
+        cluster.assign(1, directory(1), None, 0).unwrap();
+        assert_eq!(cluster.state(0).0, leader);
+    }
 }

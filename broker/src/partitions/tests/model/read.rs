@@ -50,7 +50,7 @@ pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Con
                 aborting.insert(producer);
             }
             let records = batch.records().unwrap().map(Result::unwrap);
-            for record in records.filter(|record| (from..end).contains(&record.offset.0)) {
+            for record in records.filter(|record| record.offset.0 >= from) {
                 if record.timestamp > OLD {
                     consumed.first_young.get_or_insert(record.offset.0);
                 }
@@ -64,6 +64,8 @@ pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Con
                 }
             }
         }
+        // A concurrent append can have moved the end.
+        consumed.end = consumed.end.max(next.min(partition.latest(isolation).0.offset.0));
         if next == from {
             // Only a gap lies before the end. The comparison finds any record that is missing.
             break;

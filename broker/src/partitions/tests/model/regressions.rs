@@ -84,6 +84,13 @@ fn aborted_records_stay_hidden_from_a_reader_beside_the_cleaner_and_retention() 
 }
 
 #[test]
+fn cleaner_keeps_the_aborts_of_each_group_of_segments() {
+    let mut kinds = vec![IN_TRANSACTION, ABORT];
+    kinds.extend([Kind::Plain; 10]);
+    run(&case(COMPACTED, [produce(&kinds), Compact]));
+}
+
+#[test]
 fn move_keeps_every_abort() {
     let case = case(ONE_SEGMENT, [produce(&[IN_TRANSACTION, ABORT, IN_TRANSACTION]), Move, Move, Move]);
     fail_every_call(&case, 1);

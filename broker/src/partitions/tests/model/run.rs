@@ -34,6 +34,8 @@ pub(super) struct State {
     log_dir: RefCell<PathBuf>,
     /// The step may leave any log end from here up to the end of the model.
     end_min: Cell<Option<i64>>,
+    /// Retention has deleted the records below. Only a power loss can bring them back.
+    retained_start: Cell<i64>,
     /// The high watermark in the checkpoint before a start.
     stored_high_watermark: Cell<i64>,
     /// A disk call of the present step has failed.
@@ -58,6 +60,7 @@ impl Run {
             expected: RefCell::default(),
             log_dir: RefCell::default(),
             end_min: Cell::default(),
+            retained_start: Cell::default(),
             stored_high_watermark: Cell::default(),
             has_failed: Cell::default(),
             disturbances: Cell::default(),
@@ -73,6 +76,10 @@ impl Run {
 
     fn partition(&self) -> Arc<Partition> {
         self.node.borrow().partition().expect("the replica is open")
+    }
+
+    fn is_open(&self) -> bool {
+        self.node.borrow().partition().is_some_and(|it| it.close_cause().is_none() && it.dir().is_online())
     }
 
     fn step(&self, Step { operation, disturbance }: &Step) {
@@ -97,6 +104,12 @@ impl Run {
             }
             Some(Disturbance::Concurrent { call, operation: other }) => self.beside(operation, call, *other),
         }
+        let has_restarted = matches!(operation, Operation::Restart { .. })
+            || matches!(disturbance, Some(Disturbance::Crash { .. }));
+        assert!(
+            has_restarted || self.has_failed.get() || self.is_open(),
+            "the log is closed on a healthy disk"
+        );
         self.await_replica();
         self.compare();
     }
@@ -165,6 +178,7 @@ impl Run {
         let next_value = self.expected.borrow().next_value;
         self.expected.replace(Expected { next_value, ..Expected::default() });
         self.end_min.set(None);
+        self.retained_start.set(0);
         self.stored_high_watermark.set(0);
     }
 
@@ -184,6 +198,7 @@ impl Run {
                 node.memory =
                     node.memory.crash(if seed % 4 == 0 { Survival::None } else { Survival::Some(seed) });
                 self.allow_end(self.expected.borrow().durable_end);
+                self.retained_start.set(0);
             }
             Stop::Damage(from_end) => {
                 let recovery_point = node.checkpoint(&log_dir, dir::read_recovery_points);
@@ -245,7 +260,7 @@ impl Run {
         );
         assert!(!is_reported || end < expected_end, "a loss is reported, but the log is whole");
         self.stored_high_watermark.set(0);
-        let starts = expected.start_min..=expected.start_max;
+        let starts = expected.start_min.max(self.retained_start.get())..=expected.start_max;
         assert!(starts.contains(&start), "the log starts at {start}, not in {starts:?}");
         let progress = partition.progress();
         let (high_watermark, stable_end) = (progress.high_watermark.0, progress.last_stable_offset.0);

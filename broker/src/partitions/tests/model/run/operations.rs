@@ -33,6 +33,9 @@ impl Run {
                 self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
                 let is_done = partition.log_start_offset().0 >= start;
                 assert!(is_done || self.has_failed.get(), "retention keeps records below {start}");
+                if !self.has_failed.get() {
+                    self.retained_start.update(|before| before.max(start));
+                }
             }
             Operation::Compact => {
                 self.allow_cleaning();
@@ -92,6 +95,8 @@ impl Run {
         }
         let Some(appended) = self.succeeded(appended) else {
             self.allow_end(batch.base);
+            let is_undone = partition.log_end_offset().0 == batch.base;
+            assert!(is_undone || !self.is_open(), "an open log keeps a rejected batch");
             return None;
         };
         assert_eq!(appended.base_offset.0, batch.base, "offset of an append");
@@ -147,6 +152,8 @@ impl Run {
         expected.has_rebuilt_producers = true;
         match self.succeeded(truncated) {
             Some(position) => expected.end_at(position.log_end.0, end..=end),
+            // An open log must be unchanged.
+            None if self.is_open() => {}
             None => self.allow_end(end),
         }
     }

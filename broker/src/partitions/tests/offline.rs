@@ -1,0 +1,81 @@
+//! Replicas that are closed or incomplete: what they report, and when they serve again.
+
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
+use milena_storage::{Open, Run};
+
+use super::dirs::{FOLDERS, IDS, mk_image, names, of, open};
+use super::lost::{NOBODY, led, mk_written, reported};
+use super::*;
+
+/// Returns whether partition 0 serves after one turn of the periodic work.
+fn turn(partitions: &Partitions) -> bool {
+    partitions.report_failures();
+    partitions.reopen_logs();
+    of(partitions, 0).is_ok()
+}
+
+#[tokio::test]
+async fn incomplete_log_waits_for_a_leader_also_after_a_restart() {
+    let (disk, image) = mk_written().await;
+    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    disk.open(&segment, Open::Existing).unwrap().set_len(0).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+    let known = led(&image, 0, NOBODY, INCOMPLETE);
+    partitions.apply(&known);
+    assert!(!turn(&partitions), "broker 2 can have the record");
+    partitions.close(8).await.unwrap();
+    let partitions = open(&disk, &known, &[]).await;
+    assert!(!turn(&partitions));
+    partitions.apply(&led(&known, 0, 2, INCOMPLETE));
+    assert!(turn(&partitions));
+    assert_eq!(reported(&partitions), [(0, IDS[0])]);
+}
+
+#[tokio::test]
+async fn log_that_is_closed_again_and_again_waits_longer_each_time() {
+    let (disk, image) = mk_written().await;
+    let partitions = open(&disk, &image, &[]).await;
+    partitions.apply(&led(&image, 0, 2, CLOSED));
+    let turns = [(); 5].map(|()| {
+        of(&partitions, 0).unwrap().close_for("a test");
+        (1..100).find(|_| turn(&partitions)).unwrap()
+    });
+    assert_eq!(turns, [1, 1, 2, 4, 8]);
+}
+
+#[tokio::test]
+async fn only_copy_of_a_closed_log_is_kept() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    let partitions = open(&disk, &image, &[]).await;
+    produce(&of(&partitions, 0).unwrap(), crate::partition::now());
+    partitions.move_replica(TOPIC, PartitionIndex(0), FOLDERS[1]).unwrap();
+    while partitions.move_on() {}
+    let disk = disk.crash(Survival::All);
+    disk.remove_dir_all(&Path::new(FOLDERS[0]).join(format!("{TOPIC}-0"))).unwrap();
+    let partitions = open(&disk, &led(&image, 0, NOBODY, CLOSED), &[]).await;
+    assert_eq!(names(&disk, FOLDERS[1]), [format!("{TOPIC}-0")]);
+    assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+}
+
+#[tokio::test]
+async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() {
+    for is_killed in [true, false] {
+        let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+        let mut partitions = open(&disk, &image, &[]).await;
+        (0..3).for_each(|_| _ = produce(&of(&partitions, 0).unwrap(), crate::partition::now()));
+        let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+        disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
+        if is_killed {
+            Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(FOLDERS[0])).unwrap();
+            partitions = open(&disk.crash(Survival::All), &led(&image, 0, NOBODY, IDS[0]), &[]).await;
+        } else {
+            of(&partitions, 0).unwrap().close_for("a test");
+            partitions.apply(&led(&image, 0, NOBODY, CLOSED));
+            assert!(!turn(&partitions));
+        }
+        assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+        partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
+        assert!(!turn(&partitions), "broker 2 can have the records");
+    }
+}
