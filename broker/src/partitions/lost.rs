@@ -16,6 +16,8 @@
 //! | [`LOST`] | always |
 //! | [`CLOSED`] or [`INCOMPLETE`] | all directories of this broker can be read |
 //! | none yet | never: no log was made |
+//!
+//! A log that is not gone by these rules, and not found, waits for a directory that has failed.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -91,6 +93,13 @@ impl Inner {
             }
         };
         if !is_lost {
+            // A move names its target before the log is there. The partition epoch shows whether there can have been one.
+            let may_have_moved = home.is_some_and(|home| home.is_online()) && assigned.partition_epoch > 0;
+            if let Some(failed) = self.dirs.all().iter().find(|dir| !dir.is_online())
+                && may_have_moved
+            {
+                self.await_directory(topic, key, failed);
+            }
             return;
         }
         self.lost.all().insert((topic, index));

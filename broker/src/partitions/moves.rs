@@ -176,6 +176,14 @@ impl Partitions {
         let image = self.0.hosted.load().image.clone();
         let assigned = image.partition(&partition.topic, partition.index);
         if assigned.and_then(|assigned| assigned.directory(self.0.node_id)) != Some(target.id) {
+            if !is_told {
+                // A log that moved away from the target must not reappear there after a power loss.
+                self.0.disk.sync_dir(&target.folder).map_err(|source| StorageError::Io {
+                    action: "sync folder",
+                    path: target.folder.clone(),
+                    source,
+                })?;
+            }
             if !is_told && let Some(moving) = self.0.moves.moving().get_mut(&key) {
                 moving.is_told = true;
                 self.0.assignments.submit(key, target.id);

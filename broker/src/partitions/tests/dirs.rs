@@ -40,13 +40,23 @@ pub(super) async fn try_open(
     image: &MetadataImage,
     settings: &[&str],
 ) -> anyhow::Result<Partitions> {
+    try_open_with(disk, image, settings, IDS.map(Some)).await
+}
+
+/// A directory without an id has failed.
+pub(super) async fn try_open_with(
+    disk: &MemDisk,
+    image: &MetadataImage,
+    settings: &[&str],
+    ids: [Option<Uuid>; 2],
+) -> anyhow::Result<Partitions> {
     let settings: Vec<String> = settings.iter().map(|entry| (*entry).to_owned()).collect();
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
     config.log_dirs = FOLDERS.map(Into::into).to_vec();
     config.metadata_dir = FOLDERS[0].into();
     let live = LiveProperties::new(&config, image);
-    let directory = |(folder, id): (&str, Uuid)| Directory { folder: folder.into(), id: Some(id) };
-    let directories: Vec<_> = FOLDERS.into_iter().zip(IDS).map(directory).collect();
+    let directory = |(folder, id): (&str, Option<Uuid>)| Directory { folder: folder.into(), id };
+    let directories: Vec<_> = FOLDERS.into_iter().zip(ids).map(directory).collect();
     directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.folder))?;
     let disk = Arc::new(disk.clone());
     let partitions = Partitions::open(&config, &directories, disk, live, StorageMetrics::default())?;

@@ -3,7 +3,7 @@
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_storage::{Open, Run};
 
-use super::dirs::{FOLDERS, IDS, mk_image, names, of, open};
+use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with};
 use super::lost::{NOBODY, led, mk_written, reported};
 use super::*;
 
@@ -78,4 +78,16 @@ async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() 
         partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
         assert!(!turn(&partitions), "broker 2 can have the records");
     }
+}
+
+#[tokio::test]
+async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[1]]));
+    let partitions = open(&disk, &image, &[]).await;
+    produce(&of(&partitions, 0).unwrap(), crate::partition::now());
+    partitions.close(7).await.unwrap();
+    let image = led(&image, 0, NOBODY, IDS[0]);
+    let partitions = try_open_with(&disk, &image, &[], [Some(IDS[0]), None]).await.unwrap();
+    assert!(!turn(&partitions));
+    assert_eq!(of(&open(&disk, &image, &[]).await, 0).unwrap().log_end_offset(), Offset(1));
 }

@@ -191,3 +191,10 @@ fn power_loss_leaves_no_hole_in_a_compacted_log() {
 fn last_stable_offset_is_not_below_the_log_start() {
     run(&case(ONE_SEGMENT, [produce(&[IN_TRANSACTION, Kind::Plain]), DeleteRecords(0)]));
 }
+
+#[test]
+fn log_survives_a_move_whose_copy_is_lost_while_its_directory_fails() {
+    const POWER_LOSS: Operation = restart(Stop::PowerLoss(0));
+    let case = case(DELETED, [produce(&[Kind::Plain]), Move, Move, Move, Flush, POWER_LOSS, POWER_LOSS]);
+    at_every_call(&case, 6, |call| Disturbance::Fail { call, errno: Errno::IO });
+}
