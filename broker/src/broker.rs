@@ -166,7 +166,7 @@ impl Broker {
         task::keep("connection limits", follow_limits(self.clone(), stop.clone()));
         let (broker, stopped) = (self.clone(), stop.clone());
         task::keep("fetch sessions", async move {
-            stopped.run_until_cancelled(crate::api::fetch::session::expire_sessions(&broker)).await;
+            stopped.run_until_cancelled(expire_sessions(&broker.fetch_sessions)).await;
         });
         if self.config.access.is_none() && self.image().rule_records().next().is_some() {
             tracing::warn!(
@@ -363,6 +363,20 @@ impl ConnectionTables {
             Connections::new(limits, config.connection_windows())
         };
         Self { of_clients: table(false), of_controller: table(true) }
+    }
+}
+
+/// Removes idle fetch sessions periodically, one at a time so that no request waits for all of them.
+async fn expire_sessions(sessions: &Mutex<Sessions>) {
+    const INTERVAL: Duration = Duration::from_secs(60);
+    let expire_one = || {
+        sessions.lock().unwrap_or_else(std::sync::PoisonError::into_inner).expire_one(crate::partition::now())
+    };
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        while expire_one() {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -42,7 +42,7 @@ const PROGRESS_MAX: usize = 3000;
 const TOLD: &[(&str, Event)] = &[
     ("log compacted", Event::Compacted),
     ("deleted old segments", Event::Retired),
-    ("cut a torn tail off", Event::TornTail),
+    ("recovery truncated the log", Event::TornTail),
     ("set aside a log", Event::SetAside),
     ("wrote a metadata snapshot", Event::MetadataSnapshot),
 ];

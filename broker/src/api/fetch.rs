@@ -39,7 +39,7 @@ use crate::partition::{FollowerId, Isolation, Partition, Read, ReadRequest};
 use crate::request::RequestContext;
 
 mod preferred;
-pub(crate) mod session;
+mod session;
 mod wait;
 
 use preferred::Selector;

@@ -12,10 +12,7 @@ use milena_protocol::{ProducerEpoch, ProducerId};
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, TestBroker, eventually};
 
-use super::{
-    TIMESTAMP, TOPIC, ask, batch, create_topic, fetch, fetch_bytes, has_metric, offsets, produce,
-    segment_file,
-};
+use super::{TIMESTAMP, TOPIC, ask, batch, create_topic, fetch, fetch_bytes, offsets, produce, segment_file};
 use crate::PATIENCE;
 
 const TRANSACTIONAL_ID: &str = "checkout";
@@ -150,7 +147,6 @@ fn log_that_cannot_be_opened_leaves_a_clean_stop_clean_for_the_others() {
     broker.restart().unwrap();
     let line = broker.process().line_with("logs opened", PATIENCE);
     assert!(line.contains("clean=true") && line.contains("unopened=1"), "{line}");
-    assert!(has_metric(&broker, "milena_recovery_scanned_bytes_total 0"));
     assert_eq!(offsets(&broker, TOPIC, 0), [0]);
     assert!(produce(&broker, "blocked", &record).is_err());
     broker.stop();

@@ -12,9 +12,9 @@ use tracing_subscriber::layer::{Context, Layer};
 /// Log lines that count, by how they begin, and their names here.
 const TOLD: [(&str, &str); 12] = [
     (GONE, "brokers found gone by the prober"),
-    ("cut the log off where", "truncations"),
+    ("truncated log to follow the leader", "truncations"),
     ("cut the metadata log where", "truncations of the metadata log"),
-    ("cut a torn tail off", "torn tails"),
+    ("recovery truncated the log", "torn tails"),
     ("cut off the torn end of the metadata log", "torn tails of the metadata log"),
     ("fetched a metadata snapshot", "snapshots fetched"),
     ("wrote a metadata snapshot", "snapshots written"),

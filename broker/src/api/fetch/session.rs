@@ -1,7 +1,6 @@
 //! The session side of a Fetch request: its fields as `core` wants them, under a lock that no await sees.
 
 use std::sync::{MutexGuard, PoisonError};
-use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_core::session::{Finished, Outcome, PartitionKey, SessionRequest, Sessions, Turn};
@@ -16,7 +15,6 @@ use crate::request::RequestContext;
 const VERSION_TOPIC_IDS: i16 = 13;
 /// The replica id moved into the replica state.
 const VERSION_REPLICA_STATE: i16 = 15;
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What to read for a request, or the error of its session.
 pub(super) fn begin(
@@ -39,16 +37,6 @@ pub(super) fn finish(broker: &Broker, turn: &Turn, results: &[Result<Read, Error
 /// Tells nothing now, and all of it later.
 pub(super) fn postpone(broker: &Broker, turn: &Turn) -> Finished {
     sessions(broker).postpone(turn)
-}
-
-/// Removes idle sessions periodically, one at a time so that no request waits for all of them.
-pub(crate) async fn expire_sessions(broker: &Broker) {
-    loop {
-        tokio::time::sleep(EXPIRY_INTERVAL).await;
-        while sessions(broker).expire_one(now()) {
-            tokio::task::yield_now().await;
-        }
-    }
 }
 
 fn sessions(broker: &Broker) -> MutexGuard<'_, Sessions> {

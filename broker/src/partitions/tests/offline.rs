@@ -86,7 +86,7 @@ async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
     let partitions = open(&disk, &image, &[]).await;
     produce(&of(&partitions, 0).unwrap(), crate::partition::now());
     partitions.close(7).await.unwrap();
-    let image = led(&image, 0, NOBODY, IDS[0]);
+    let image = led(&led(&image, 0, 1, IDS[0]), 0, NOBODY, IDS[0]);
     let partitions = try_open_with(&disk, &image, &[], [Some(IDS[0]), None]).await.unwrap();
     assert!(!turn(&partitions));
     assert_eq!(of(&open(&disk, &image, &[]).await, 0).unwrap().log_end_offset(), Offset(1));

@@ -50,7 +50,10 @@ impl Disk for FaultyDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.before(Call::CreateDir, path)?;
+        // The creation of a directory that exists needs no space.
+        if self.disk.list(path).is_err() {
+            self.before(Call::CreateDir, path)?;
+        }
         self.disk.create_dir_all(path)
     }
 

@@ -223,9 +223,13 @@ impl State {
         {
             return Err(format!("batch {} was appended twice, at {other} and {base_offset}", record.batch));
         }
+        let records = batch.keys.len();
         self.batches[record.batch].base_offset = Some(base_offset);
         self.logs.entry(id).and_modify(|log| {
-            log.known.insert(offset, record);
+            // A fetch can begin in the middle of a batch.
+            for (index, offset) in (0..records).zip(base_offset..) {
+                log.known.entry(offset).or_insert(RecordId { index, ..record });
+            }
             log.unplaced.retain(|batch| *batch != record.batch);
         });
         Ok(())
