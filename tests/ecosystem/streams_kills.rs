@@ -28,16 +28,17 @@ const CHANGELOG: &str = "word-count-words-changelog";
 /// The timestamp with which ListOffsets asks for the log start offset.
 const EARLIEST: i64 = -2;
 
-const BROKER_SETTINGS: [(&str, &str); 6] = [
+const BROKER_SETTINGS: [(&str, &str); 7] = [
     ("min.insync.replicas", "2"),
     ("transaction.state.log.num.partitions", "3"),
     ("log.initial.task.delay.ms", "0"),
     ("log.cleaner.backoff.ms", "200"),
     ("log.retention.check.interval.ms", "1000"),
-    // The records of the harness have an old timestamp.
+    // The records of the harness have an old timestamp, and one fetch must return all of `counts`.
     ("log.retention.ms", "-1"),
+    ("log.roll.ms", "9223372036854775807"),
 ];
-const STREAMS_SETTINGS: [&str; 8] = [
+const STREAMS_SETTINGS: [&str; 9] = [
     "replication.factor=3",
     "repartition.purge.interval.ms=1000",
     "topic.internal.segment.bytes=8192",
@@ -45,6 +46,7 @@ const STREAMS_SETTINGS: [&str; 8] = [
     // A batch must fit into a segment.
     "producer.batch.size=2048",
     // A killed application leaves records of an open transaction, and its successor takes over soon.
+    "commit.interval.ms=1000",
     "producer.linger.ms=0",
     "consumer.session.timeout.ms=6000",
     "consumer.heartbeat.interval.ms=1000",

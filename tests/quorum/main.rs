@@ -22,7 +22,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("metadata.log.max.record.bytes.between.snapshots", "2000"),
     ("metadata.max.retention.bytes", "1000"),
     ("internal.metadata.log.segment.bytes", "10000"),
-    ("internal.metadata.delete.delay.millis", "1"),
+    // Apache Kafka exits if it closes a deleted segment that its metadata loader still reads.
+    ("internal.metadata.delete.delay.millis", "5000"),
     ("metadata.log.max.snapshot.interval.ms", "2000"),
 ];
 /// The broker of Apache Kafka, and ours.

@@ -161,7 +161,7 @@ fn broker_that_is_away_does_not_hold_up_a_leader_that_lives() {
 
 #[test]
 fn last_replica_in_sync_stays_eligible_if_its_log_is_closed_but_not_if_it_is_incomplete() {
-    for (report, eligible, leader) in [(CLOSED, vec![2, 1], 1), (INCOMPLETE, vec![2], -1)] {
+    for (report, eligible, leader) in [(CLOSED, vec![1, 2], 1), (INCOMPLETE, vec![2], -1)] {
         let mut cluster = Cluster::with_two_directories();
         [3, 2].into_iter().for_each(|id| cluster.register_with(id, true, &[directory(id), second(id)]));
         cluster.assign(1, report, None, 0).unwrap();
