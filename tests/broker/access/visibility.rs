@@ -1,4 +1,4 @@
-//! What a client with ACLs on some topics learns about the others: through missing topics, duplicates, ids and paging.
+//! A client with ACLs on some topics learns nothing about the others through missing topics, duplicates, ids and paging.
 
 use std::net::TcpStream;
 

@@ -1,4 +1,4 @@
-//! What recovery takes for damage, and what becomes of the bytes that it removes.
+//! The damage that recovery detects, and the side files for the bytes that it removes.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -110,7 +110,7 @@ struct State {
     background: BackgroundWork,
     /// The error of the single failure that is due.
     single: Option<i32>,
-    /// What is full, and whether it has no room for empty files either.
+    /// The full part of the disk, and whether it rejects empty files too.
     full: Option<(Full, bool)>,
     broken: Option<Call>,
     /// Calls so far, by kind.
