@@ -124,10 +124,14 @@ pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> Result<bool, Storage
 /// Disk errors.
 pub fn remember_power_loss(disk: &dyn Disk, folder: &Path, is_new: bool) -> Result<bool, StorageError> {
     let path = folder.join(POWER_LOSS);
-    if is_new {
-        disk.open(&path, Open::Create).context("create", &path)?;
+    if !is_new {
+        return Ok(read_optional(disk, &path)?.is_some());
     }
-    Ok(read_optional(disk, &path)?.is_some())
+    match disk.open(&path, Open::Create).context("create", &path) {
+        // A full directory must open, so that retention can free space. Only this run then knows of the power loss.
+        Err(error) if error.is_full() => Ok(true),
+        created => created.map(|_| true),
+    }
 }
 
 /// Records that every log of the directory was recovered.
@@ -168,6 +172,14 @@ mod tests {
         disk.create_dir_all(Path::new(FOLDER)).unwrap();
         disk.replace(&Path::new(FOLDER).join(META_PROPERTIES), b"", true).unwrap();
         disk
+    }
+
+    #[test]
+    fn power_loss_is_known_to_this_run_on_a_full_disk() {
+        const NO_SPACE: i32 = 28;
+        let disk = mk_disk();
+        disk.refuse(crate::Call::Open, Some(NO_SPACE));
+        assert!(remember_power_loss(&disk, Path::new(FOLDER), true).unwrap());
     }
 
     fn read(disk: &MemDisk) -> Option<Run> {
