@@ -91,8 +91,16 @@ impl Run {
         let (file, mount) = (file_id(disk, folder), mount_id(disk, folder));
         let line = format!("{boot_id} {} {incarnation} {file} {mount}\n", self.broker_epoch);
         let path = folder.join(RUN);
-        let is_first = disk.read(&path).is_err();
-        disk.replace(&path, line.as_bytes(), is_first)
+        let Ok(old) = disk.read(&path) else { return disk.replace(&path, line.as_bytes(), true) };
+        match disk.replace(&path, line.as_bytes(), false) {
+            // Without its mark a killed broker counts as one that lost records. The old file already has its disk block.
+            Err(error) if error.is_transient() => {
+                let line = format!("{line:<width$}", width = old.len());
+                let file = disk.open(&path, Open::Existing).context("open", &path)?;
+                file.write_all_at(&[line.as_bytes()], 0).context("write", &path)
+            }
+            replaced => replaced,
+        }
     }
 
     /// Takes the mark away: something that was written may be missing all the same.
@@ -172,6 +180,17 @@ mod tests {
         disk.create_dir_all(Path::new(FOLDER)).unwrap();
         disk.replace(&Path::new(FOLDER).join(META_PROPERTIES), b"", true).unwrap();
         disk
+    }
+
+    #[test]
+    fn mark_is_overwritten_if_the_disk_has_no_space_for_a_new_file() {
+        const NO_SPACE: i32 = 28;
+        let (disk, folder) = (mk_disk(), Path::new(FOLDER));
+        Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, folder).unwrap();
+        disk.refuse(crate::Call::Rename, Some(NO_SPACE));
+        let registered = Run { broker_epoch: 8, registers_as: None };
+        registered.write(&disk, folder).unwrap();
+        assert_eq!(read(&disk), Some(registered));
     }
 
     #[test]
