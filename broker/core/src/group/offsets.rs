@@ -236,7 +236,7 @@ impl Offsets {
         known.map(|index| GroupRecord::offset_tombstone(group, topic, index)).collect()
     }
 
-    /// What a client sees. An offset of an earlier topic of the same name is none, also while its tombstone is missing.
+    /// The offsets for a client. Those of an earlier topic of the same name are left out, even without a tombstone.
     pub(super) fn fetch(
         &self,
         groups: &Groups,
