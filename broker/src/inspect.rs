@@ -48,6 +48,8 @@ pub struct Replica {
     pub high_watermark: Offset,
     /// The end of what is decided.
     pub last_stable_offset: Offset,
+    /// The start of its log.
+    pub log_start: Offset,
     /// The end of its log.
     pub log_end: Offset,
 }
@@ -89,6 +91,7 @@ impl Sight {
                 is_leader: progress.is_leader,
                 high_watermark: progress.high_watermark,
                 last_stable_offset: progress.last_stable_offset,
+                log_start: partition.log_start_offset(),
                 log_end: progress.log_end,
             }
         };

@@ -200,8 +200,16 @@ pub(super) struct LogDirs {
     /// Also holds the metadata log.
     of_metadata: Option<Arc<LogDir>>,
     live: LiveProperties,
-    /// The newest epoch that marks name. Held while they come and go.
-    marked: Mutex<i64>,
+    /// Held while marks are written or removed.
+    marked: Mutex<Option<Marked>>,
+}
+
+/// The newest mark of this run.
+#[derive(Debug)]
+struct Marked {
+    run: Run,
+    /// Every online directory has it.
+    is_written: bool,
 }
 
 impl LogDirs {
@@ -219,24 +227,39 @@ impl LogDirs {
         if let Some(dir) = &of_metadata {
             ensure!(dir.is_online(), "log directory {} cannot be used", dir.folder.display());
         }
-        Ok(Self { all, of_metadata, live, marked: Mutex::new(i64::MIN) })
+        Ok(Self { all, of_metadata, live, marked: Mutex::default() })
     }
 
-    /// Marks that this broker runs, or is about to, unless a newer epoch is marked. A directory that takes no mark keeps
-    /// none of an earlier run.
+    /// Marks that this broker runs, or is about to, unless a newer epoch is marked.
     pub(super) fn mark_run(&self, disk: &dyn Disk, run: Run) {
         let mut marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
-        if run.broker_epoch < *marked {
-            return;
+        if marked.as_ref().is_none_or(|marked| marked.run.broker_epoch <= run.broker_epoch) {
+            let errors = self.write_marks(disk, run);
+            for error in &errors {
+                tracing::warn!(%error, "cannot mark this run; until a retry succeeds, a kill counts as a power loss");
+            }
+            *marked = Some(Marked { run, is_written: errors.is_empty() });
         }
-        *marked = run.broker_epoch;
-        for dir in self.online() {
-            let Err(error) = run.write(disk, &dir.folder) else { continue };
-            tracing::warn!(%error, "after a kill this run will count as lost with its machine");
+    }
+
+    /// Repeats a [`LogDirs::mark_run`] that failed.
+    pub(super) fn retry_mark(&self, disk: &dyn Disk) {
+        let mut marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(marked) = marked.as_mut().filter(|marked| !marked.is_written) {
+            marked.is_written = self.write_marks(disk, marked.run).is_empty();
+        }
+    }
+
+    /// A directory that rejects the mark keeps none, because the next start must not register as an earlier run did.
+    fn write_marks(&self, disk: &dyn Disk, run: Run) -> Vec<StorageError> {
+        let write = |dir: &Arc<LogDir>| {
+            let error = run.write(disk, &dir.folder).err()?;
             if let Err(error) = Run::remove(disk, &dir.folder) {
                 dir.health.fail(&error.to_string());
             }
-        }
+            Some(error)
+        };
+        self.online().filter_map(write).collect()
     }
 
     /// Takes the marks off directories that failed: what was written there may be missing.

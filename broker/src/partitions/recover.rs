@@ -11,8 +11,8 @@ use milena_core::config::broker::log;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_protocol::Uuid;
-use milena_storage::PartitionKey;
 use milena_storage::dir::{self, DELETED_SUFFIX};
+use milena_storage::{PartitionKey, StorageError};
 use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
@@ -300,7 +300,11 @@ impl Inner {
             match PartitionKey::of_folder(&entry.name) {
                 Some(key) if key.topic == METADATA_TOPIC => {}
                 Some(key) if self.is_replica(image, &key) => known.push(key),
-                Some(key) => self.set_aside(dir, &key, &folder)?,
+                Some(key) => match self.set_aside(dir, &key, &folder) {
+                    // A full directory must open. The next start, or a new log of this name, repeats the rename.
+                    Err(error) if error.is_full() => {}
+                    renamed => renamed?,
+                },
                 None => {}
             }
         }
@@ -314,9 +318,15 @@ impl Inner {
     }
 
     /// Kafka deletes such logs; here an operator's mistake with volumes must not cost data.
-    pub(super) fn set_aside(&self, dir: &LogDir, key: &PartitionKey, folder: &Path) -> anyhow::Result<()> {
+    pub(super) fn set_aside(
+        &self,
+        dir: &LogDir,
+        key: &PartitionKey,
+        folder: &Path,
+    ) -> Result<(), StorageError> {
         let target = dir.folder.join(format!("{key}.{}{STRAY_SUFFIX}", Uuid::new_v4().simple()));
         tracing::warn!(log = %key, folder = %target.display(), "set aside a log that the metadata does not know");
-        self.disk.rename(folder, &target).with_context(|| format!("rename {}", folder.display()))
+        let failed = |source| StorageError::Io { action: "rename", path: folder.to_owned(), source };
+        self.disk.rename(folder, &target).map_err(failed)
     }
 }

@@ -25,6 +25,7 @@ impl Partitions {
                 .filter(|it| Arc::ptr_eq(&it.dir, dir))
                 .for_each(|it| it.turns_to_wait = 0);
         }
+        self.0.dirs.retry_mark(&*self.0.disk);
         let has_closed =
             self.dirs().iter().filter(|dir| dir.has_closed_logs.swap(false, Ordering::Acquire)).count() > 0;
         if full.is_empty() && !has_closed && self.0.offline().is_empty() {

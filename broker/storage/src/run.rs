@@ -27,6 +27,8 @@ use crate::error::{Context, StorageError};
 const RUN: &str = ".milena_run";
 /// An empty file.
 const POWER_LOSS: &str = ".milena_power_loss";
+/// Spaces pad the mark to this size, so that the next one fits in its place and in one sector.
+const MARK_BYTES: usize = 256;
 /// A word that says nothing.
 const NOTHING: &str = "-";
 
@@ -81,26 +83,23 @@ impl Run {
         (is_in_place && mark.is_of_this_boot(disk)).then_some(mark.run)
     }
 
-    /// Writes the mark. Only the first one needs to outlive the machine.
+    /// Writes the mark. An existing one is overwritten in place, which needs no space on a full disk.
     ///
     /// # Errors
-    /// Of the disk; the mark of an earlier run, with another epoch, may be there then.
+    /// Disk errors. The file may then hold the mark of an earlier run, or parts of both.
     pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
         let Some(boot_id) = disk.boot_id() else { return Ok(()) };
         let incarnation = self.registers_as.map_or_else(|| NOTHING.to_owned(), |id| id.to_string());
         let (file, mount) = (file_id(disk, folder), mount_id(disk, folder));
-        let line = format!("{boot_id} {} {incarnation} {file} {mount}\n", self.broker_epoch);
+        let words = format!("{boot_id} {} {incarnation} {file} {mount}", self.broker_epoch);
+        let line = format!("{words:<width$}\n", width = MARK_BYTES - 1);
         let path = folder.join(RUN);
-        let Ok(old) = disk.read(&path) else { return disk.replace(&path, line.as_bytes(), true) };
-        match disk.replace(&path, line.as_bytes(), false) {
-            // Without its mark a killed broker counts as one that lost records. The old file already has its disk block.
-            Err(error) if error.is_transient() => {
-                let line = format!("{line:<width$}", width = old.len());
-                let file = disk.open(&path, Open::Existing).context("open", &path)?;
-                file.write_all_at(&[line.as_bytes()], 0).context("write", &path)
-            }
-            replaced => replaced,
-        }
+        let overwrite = || {
+            let file = disk.open(&path, Open::Existing)?;
+            file.write_all_at(&[line.as_bytes()], 0)?;
+            file.set_len(line.len() as u64)
+        };
+        overwrite().or_else(|_| disk.replace(&path, line.as_bytes(), true))
     }
 
     /// Takes the mark away: something that was written may be missing all the same.
@@ -191,6 +190,8 @@ mod tests {
         let registered = Run { broker_epoch: 8, registers_as: None };
         registered.write(&disk, folder).unwrap();
         assert_eq!(read(&disk), Some(registered));
+        let after_power_loss = disk.crash(Survival::None);
+        assert_eq!(after_power_loss.read(&folder.join(RUN)).unwrap().len(), MARK_BYTES, "it keeps its space");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! | invariant | looked at |
 //! |---|---|
 //! | one leader per epoch of the quorum, one per leader epoch of a partition | every step |
-//! | the high watermark of a replica never moves back while its process and its epoch last | every step |
+//! | the high watermark of a replica never moves back while its process and its epoch last, except among deleted records | every step |
 //! | committed metadata of one offset is the same everywhere; it never shrinks while a process lasts | every step |
 //! | in-sync replicas are replicas | every new image |
 //! | a broker that the prober finds gone is gone | every step |
@@ -40,6 +40,8 @@ pub(crate) struct Checks {
     leaders: BTreeMap<(Key, LeaderEpoch), usize>,
     /// By process, replica and epoch.
     high_watermarks: BTreeMap<(usize, u64, Key), (LeaderEpoch, Offset)>,
+    /// The highest that any replica had.
+    log_starts: BTreeMap<Key, Offset>,
     /// By process, at the last step.
     replicas: BTreeMap<(usize, u64), Vec<Replica>>,
     images: BTreeMap<Offset, Arc<MetadataImage>>,
@@ -156,7 +158,11 @@ impl Checks {
             let high_watermark = replica.high_watermark;
             let seen = (epoch, high_watermark);
             let before = self.high_watermarks.insert((node.id, node.process, key), seen);
+            let log_start = self.log_starts.entry(key).or_default();
+            *log_start = replica.log_start.max(*log_start);
+            // A follower that is behind the leader's log start discards its log, and a failed call can interrupt that.
             if let Some((before_epoch, before)) = before
+                && (replica.is_leader || before > *log_start)
                 && before_epoch == epoch
                 && before > high_watermark
             {

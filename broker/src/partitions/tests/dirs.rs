@@ -151,6 +151,34 @@ async fn a_mark_that_comes_late_does_not_replace_a_newer_one() {
 }
 
 #[tokio::test]
+async fn a_rejected_mark_is_written_when_the_disk_has_space_again() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(&IDS), &[]).await;
+    let marks = || FOLDERS.map(|folder| Run::read(&disk, Path::new(folder)));
+    partitions.mark_run(Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
+    disk.refuse(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    let registered = Run { broker_epoch: 12, registers_as: None };
+    partitions.mark_run(registered).await;
+    assert_eq!(marks(), [None; 2]);
+    disk.refuse(Call::Write, None);
+    partitions.report_failures();
+    assert_eq!(marks(), [Some(registered); 2]);
+}
+
+#[tokio::test]
+async fn a_full_directory_opens_although_an_unknown_log_cannot_be_renamed() {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    open(&disk, &image, &[]).await.close(7).await.unwrap();
+    disk.create_dir_all(&Path::new(FOLDERS[1]).join("unknown-0")).unwrap();
+    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    let partitions = open(&disk, &image, &[]).await;
+    assert!(partitions.dirs()[1].is_online() && of(&partitions, 1).is_ok());
+    disk.refuse(Call::Rename, None);
+    open(&disk, &image, &[]).await;
+    assert!(names(&disk, FOLDERS[1]).iter().any(|name| name.ends_with("-stray")));
+}
+
+#[tokio::test]
 async fn a_failed_directory_takes_its_logs_along_and_no_others() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0], IDS[1], UNASSIGNED]));
     let partitions = open(&disk, &image, &[]).await;

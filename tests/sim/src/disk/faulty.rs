@@ -122,7 +122,9 @@ impl DiskFile for FaultyFile {
 
     /// A write that fails leaves its first half in the file.
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        if let Err(error) = self.before(Call::Write) {
+        // Other files can have holes.
+        let has_block = self.path.ends_with(".milena_run") && !self.file.is_empty()?;
+        if let Err(error) = self.before(if has_block { Call::Overwrite } else { Call::Write }) {
             let bytes = parts.concat();
             self.file.write_all_at(&[&bytes[..bytes.len() / 2]], position)?;
             return Err(error);

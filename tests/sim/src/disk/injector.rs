@@ -35,6 +35,8 @@ pub(crate) enum Call {
     List,
     Read,
     Write,
+    /// A write to bytes that have their disk block already. ext4 and XFS need no space for it.
+    Overwrite,
     Truncate,
     Sync,
     Rename,
@@ -44,7 +46,9 @@ pub(crate) enum Call {
 impl Call {
     fn can_fail_with(self, errno: i32) -> bool {
         match errno {
-            ENOSPC => matches!(self, Self::Create | Self::CreateDir | Self::Write | Self::Rename),
+            ENOSPC => {
+                matches!(self, Self::Create | Self::CreateDir | Self::Write | Self::Overwrite | Self::Rename)
+            }
             EMFILE => matches!(self, Self::Open | Self::Create | Self::List),
             _ => true,
         }
