@@ -31,6 +31,20 @@ async fn log_that_another_broker_cannot_open_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn sole_replica_that_cannot_create_its_log_is_named() {
+    let stage = Stage::open(1, &[]);
+    let obstacle = stage.cluster.node(1).folder().join("data/orders-0");
+    fs::write(&obstacle, "not a directory").unwrap();
+    stage.topic("orders", 2, 1).await;
+    let text = "Broker 1 cannot open or write the log of orders-0.";
+    await_problem(&stage.visitor, text, true);
+    assert_eq!(stage.visitor.data("topic?name=orders")["partitions"][1]["unavailable"], json!([]));
+
+    fs::remove_file(&obstacle).unwrap();
+    await_problem(&stage.visitor, text, false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn sole_replica_on_a_full_disk_is_named() {
     let mount_point = TempDir::with_prefix("milena-disk-").unwrap();
     let disk = SmallDisk::mount(mount_point.path(), 16 << 20);

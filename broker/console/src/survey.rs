@@ -68,6 +68,10 @@ pub(crate) struct PartitionFigures {
     pub(crate) sizes: Vec<(NodeId, u64)>,
     /// The brokers whose replica is in a full log directory.
     pub(crate) on_full_disk: Vec<NodeId>,
+    /// The leader, if it does not list the log. That is normal for a moment after a topic is created.
+    unlisted_by: Option<NodeId>,
+    /// The leader, if it has not listed the log in two surveys.
+    pub(crate) leader_without_log: Option<NodeId>,
 }
 
 #[derive(Debug)]

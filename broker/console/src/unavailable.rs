@@ -1,7 +1,7 @@
 //! Replicas that do not serve or cannot append, on any broker of the cluster.
 //!
 //! The directory ids in the metadata show most of them. A replica on a full disk keeps its directory id while no other replica
-//! can lead, so the survey adds the replicas of full directories.
+//! can lead, and so does one whose log cannot be created. The survey finds those.
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage};
@@ -65,7 +65,7 @@ pub(crate) fn replicas(
         let reason = if figures.is_some_and(|figures| figures.on_full_disk.contains(node)) {
             Reason::DirectoryFull
         } else if image.broker(*node).is_none() || image.is_in_online_directory(partition, *node) {
-            return None;
+            figures?.leader_without_log.filter(|leader| leader == node).map(|_| Reason::Closed)?
         } else {
             match partition.directory(*node)? {
                 CLOSED => Reason::Closed,

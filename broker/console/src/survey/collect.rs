@@ -83,7 +83,22 @@ impl Collector<'_> {
                 }
             }
         }
+        self.find_logs_missing_on(broker);
         Ok(())
+    }
+
+    /// The metadata does not show that the only replica of a partition cannot create its log.
+    fn find_logs_missing_on(&mut self, broker: NodeId) {
+        for topic in self.image.topics() {
+            let Some(figures) = self.next.topics.get_mut(&topic.id) else { continue };
+            for ((index, partition), figures) in topic.partitions().zip(&mut figures.partitions) {
+                if partition.leader == broker && figures.sizes.iter().all(|(node, _)| *node != broker) {
+                    figures.unlisted_by = Some(broker);
+                    let before = self.former.partition(topic.id, index.0).and_then(|it| it.unlisted_by);
+                    figures.leader_without_log = before.filter(|node| *node == broker);
+                }
+            }
+        }
     }
 
     async fn groups(&mut self, broker: NodeId) -> Result<(), ClientError> {
