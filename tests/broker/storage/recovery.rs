@@ -1,6 +1,7 @@
 //! Logs that a start must open with all their records and aborted transactions.
 
 use std::fs::{self, OpenOptions};
+use std::process::Command;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::messages::FindCoordinatorRequest;
@@ -10,7 +11,7 @@ use milena_protocol::messages::delete_records::{
 use milena_protocol::records::batches;
 use milena_protocol::{ProducerEpoch, ProducerId};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, TestBroker, eventually};
+use milena_tests::{Flavor, TestBroker, eventually, paths};
 
 use super::{TIMESTAMP, TOPIC, ask, batch, create_topic, fetch, fetch_bytes, offsets, produce, segment_file};
 use crate::PATIENCE;
@@ -128,6 +129,22 @@ fn log_opens_after_delete_records_of_a_transaction_and_a_kill() {
         assert_eq!(offsets(&broker, TOPIC, 2), [2]);
         assert_eq!(produce(&broker, TOPIC, &record), Ok(3));
     }
+}
+
+#[test]
+fn log_that_a_released_broker_left_offline_opens_with_its_records() {
+    let mut broker = start();
+    broker.stop();
+    fs::remove_dir_all(broker.data()).unwrap();
+    let archive = paths::repository().join("tests/released/279c010-offline.tar.xz");
+    let unpacked =
+        Command::new("python3").args(["-m", "tarfile", "-e"]).args([archive, broker.data()]).status();
+    assert!(unpacked.unwrap().success());
+
+    broker.restart().unwrap();
+    assert_eq!(fetch(&broker, TOPIC, 2).log_start_offset, 2);
+    assert_eq!(offsets(&broker, TOPIC, 2), [2, 3, 4, 5]);
+    assert_eq!(produce(&broker, TOPIC, &batch(TIMESTAMP, "key", b"value")), Ok(6));
 }
 
 #[test]
