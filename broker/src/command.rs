@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
-use milena_storage::FsDisk;
+use milena_storage::ReservingDisk;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{AuditLog, Config, ConsoleSettings, HttpListen, LogFormat, install_telemetry};
@@ -114,5 +114,6 @@ fn is_hangup_ignored() -> bool {
 async fn run(config: Config, http_listen: &HttpListen, linger: Duration) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let stop = async || signals.next().await;
-    crate::run(config, Arc::new(FsDisk), Some(http_listen), linger, stop).await
+    let disk = ReservingDisk::new(&config.metadata_dir, crate::quorum::METADATA_FOLDER);
+    crate::run(config, Arc::new(disk), Some(http_listen), linger, stop).await
 }

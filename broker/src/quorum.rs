@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Config;
 use crate::task;
 use format::LogDir;
-pub(crate) use format::{Directory, random_id as random_directory_id};
+pub(crate) use format::{Directory, METADATA_FOLDER, random_id as random_directory_id};
 use node::Node;
 pub(crate) use voters::is_alone;
 

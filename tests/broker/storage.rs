@@ -113,7 +113,7 @@ fn has_metric(broker: &TestBroker, sample: &str) -> bool {
     broker.metrics().unwrap().lines().any(|line| line == sample)
 }
 
-fn set_retention_ms(broker: &TestBroker, value: &'static str) {
+fn set_retention_ms(broker: &TestBroker, value: &str) {
     let config =
         AlterableConfig { name: "retention.ms".into(), config_operation: 0, value: Some(value.into()) };
     let resource = AlterConfigsResource {
@@ -135,14 +135,10 @@ fn peak_resident_bytes(process_id: u32) -> u64 {
 #[test]
 fn sole_replica_on_a_full_disk_serves_reads_and_retention_frees_space() {
     let mount_point = TempDir::with_prefix("milena-disk-").unwrap();
-    let disk = SmallDisk::mount(mount_point.path(), 8 * MIB);
+    let disk = SmallDisk::mount(mount_point.path(), 16 * MIB);
     let log_dirs = mount_point.path().join("data").display().to_string();
-    let settings = [
-        ("log.dirs", log_dirs.as_str()),
-        ("metadata.log.dir", "{directory}/metadata"),
-        ("log.retention.check.interval.ms", "100"),
-    ];
-    let broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
+    let settings = [("log.dirs", log_dirs.as_str()), ("log.retention.check.interval.ms", "100")];
+    let mut broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
     create_topic(&broker, TOPIC, &[("segment.bytes", "1048576"), ("file.delete.delay.ms", "0")]);
     let large = batch(TIMESTAMP, "key", &vec![b'x'; 300_000]);
     let acknowledged: Vec<_> = (0..100).map_while(|_| produce(&broker, TOPIC, &large).ok()).collect();
@@ -153,6 +149,15 @@ fn sole_replica_on_a_full_disk_serves_reads_and_retention_frees_space() {
     assert_eq!(offsets(&broker, TOPIC, 0), acknowledged);
     let sample = r#"milena_replica_unavailable{topic="orders",partition="0",reason="directory_full"} 1"#;
     let was_named = has_metric(&broker, sample);
+
+    // The metadata log is on the same disk. These changes need more than the rest of its last block, and so does a start.
+    for days in 10_000..10_100_i64 {
+        set_retention_ms(&broker, &(days * 86_400_000).to_string());
+    }
+    broker.kill();
+    disk.fill();
+    broker.restart().unwrap();
+    assert_eq!(offsets(&broker, TOPIC, 0), acknowledged);
 
     set_retention_ms(&broker, "3600000");
     let offset = eventually("an accepted append", PATIENCE, || produce(&broker, TOPIC, &large).ok());

@@ -1,4 +1,5 @@
 //! What storage asks of a disk. Two disks exist, [`FsDisk`] and [`MemDisk`], and [`LazyDisk`] over either.
+//! [`ReservingDisk`] is [`FsDisk`] with reserved space for the metadata log.
 
 use std::fmt::Debug;
 use std::io;
@@ -13,12 +14,14 @@ mod crash;
 mod fs;
 mod lazy;
 mod memory;
+mod reserve;
 mod volume;
 
 pub use crash::{Crash, crash_everywhere};
 pub use fs::FsDisk;
 pub use lazy::LazyDisk;
 pub use memory::{Call, MemDisk, Survival};
+pub use reserve::ReservingDisk;
 pub use volume::Volume;
 
 /// Whether an absent file is an error or is made.

@@ -23,7 +23,7 @@ mod transactions;
 
 pub use aborted::AbortedTransaction;
 pub use dir::{CleanShutdown, LogDirLock, MetaProperties, PartitionKey};
-pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, Survival};
+pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, ReservingDisk, Survival};
 pub use error::StorageError;
 pub use log::{
     Appended, CleanRules, Cleaned, Cleaning, EpochStart, Group, LastBatch, Log, LogConfig, Opening, Pace,

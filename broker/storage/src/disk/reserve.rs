@@ -1,0 +1,197 @@
+//! Disk space that only one log can use: the metadata log, when partitions have filled its file system.
+//!
+//! The broker exits if it cannot append to the metadata log, and a broker that has exited serves no reads and runs no
+//! retention. A file of allocated blocks therefore holds some space. A call on the metadata log that fails with ENOSPC shrinks
+//! that file and is repeated. The file grows again before the next call that finds free space.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use milena_protocol::{Records, Timestamp};
+use rustix::fs::FallocateFlags;
+
+use super::{DirEntry, Disk, DiskFile, FsDisk, Open};
+
+const RESERVE_FILE: &str = ".milena_reserve";
+const RESERVE_BYTES_MAX: u64 = 32 << 20;
+/// The reserve takes at most one byte in this many of its file system.
+const VOLUME_DIVISOR: u64 = 64;
+/// The space that is released at once. It is less than a full log directory needs to accept appends again.
+const STEP_BYTES: u64 = 64 << 10;
+
+/// The real file system, with reserved space for the files of one log.
+#[derive(Debug)]
+pub struct ReservingDisk {
+    log_folder: PathBuf,
+    reserve: Arc<Reserve>,
+}
+
+impl ReservingDisk {
+    /// Reserves space in `log_dir` for its subdirectory `log_name`, from the first write to that log on.
+    pub fn new(log_dir: &Path, log_name: &str) -> Self {
+        let reserve = Reserve { path: log_dir.join(RESERVE_FILE), is_complete: Mutex::new(false) };
+        Self { log_folder: log_dir.join(log_name), reserve: Arc::new(reserve) }
+    }
+}
+
+#[derive(Debug)]
+struct Reserve {
+    path: PathBuf,
+    /// Whether the file has its full size. Held while the size changes.
+    is_complete: Mutex<bool>,
+}
+
+impl Reserve {
+    /// Repeats `call` while it finds no space and the reserve has some.
+    fn provide_for<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        self.refill();
+        loop {
+            match call() {
+                Err(error) if is_full(&error) && self.release().unwrap_or(false) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// The next call repeats a failed attempt.
+    fn refill(&self) {
+        let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
+        *is_complete = *is_complete || self.grow().unwrap_or(false);
+    }
+
+    /// Takes free space, except for one step. Returns whether the file can grow no further.
+    fn grow(&self) -> io::Result<bool> {
+        let file = self.open()?;
+        let volume = rustix::fs::fstatvfs(&file)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        let full_size = (bytes(volume.f_blocks) / VOLUME_DIVISOR).min(RESERVE_BYTES_MAX);
+        let held = file.metadata()?.len();
+        let size = full_size.min(held.saturating_add(bytes(volume.f_bavail).saturating_sub(STEP_BYTES)));
+        if size > held {
+            match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
+                Err(rustix::io::Errno::OPNOTSUPP) => return Ok(true),
+                allocated => allocated?,
+            }
+        }
+        Ok(size == full_size)
+    }
+
+    /// Returns false if no space is left to release.
+    fn release(&self) -> io::Result<bool> {
+        let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
+        *is_complete = false;
+        let file = self.open()?;
+        let held = file.metadata()?.len();
+        file.set_len(held.saturating_sub(STEP_BYTES))?;
+        // Some file systems reuse the blocks only after their journal has recorded the truncation.
+        file.sync_all()?;
+        Ok(held > 0)
+    }
+
+    fn open(&self) -> io::Result<File> {
+        OpenOptions::new().write(true).create(true).truncate(false).open(&self.path)
+    }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+impl Disk for ReservingDisk {
+    fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
+        if !path.starts_with(&self.log_folder) {
+            return FsDisk.open(path, open);
+        }
+        let file = match open {
+            Open::Create => self.reserve.provide_for(|| FsDisk.open(path, open))?,
+            Open::Existing | Open::Listed => FsDisk.open(path, open)?,
+        };
+        Ok(Arc::new(ReservingFile { file, reserve: self.reserve.clone() }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if to.starts_with(&self.log_folder) {
+            return self.reserve.provide_for(|| FsDisk.rename(from, to));
+        }
+        FsDisk.rename(from, to)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        FsDisk.create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        FsDisk.list(path)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        FsDisk.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        FsDisk.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        FsDisk.sync_dir(path)
+    }
+
+    fn sync_all(&self, path: &Path) -> io::Result<()> {
+        FsDisk.sync_all(path)
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        FsDisk.boot_id()
+    }
+
+    fn file_id(&self, path: &Path) -> Option<String> {
+        FsDisk.file_id(path)
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        FsDisk.mount_id(path)
+    }
+}
+
+/// A write names its position, so it can be repeated. A failed sync cannot.
+#[derive(Debug)]
+struct ReservingFile {
+    file: Arc<dyn DiskFile>,
+    reserve: Arc<Reserve>,
+}
+
+impl DiskFile for ReservingFile {
+    fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        self.reserve.provide_for(|| self.file.write_all_at(parts, position))
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.reserve.provide_for(|| self.file.set_len(length))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.file.read_at(buffer, position)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    fn modified(&self) -> io::Result<Option<Timestamp>> {
+        self.file.modified()
+    }
+
+    fn set_modified(&self, at: Timestamp) -> io::Result<()> {
+        self.file.set_modified(at)
+    }
+
+    fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
+        self.file.slice(position, length)
+    }
+}
