@@ -44,9 +44,14 @@ pub(crate) struct Opened<'a> {
 const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
-    /// Whether recovery removed batches that followed damage.
-    pub(crate) fn has_removed_batches(&self) -> bool {
-        self.log().repair().is_some_and(|repair| repair.had_batches)
+    /// See [`Log::has_lost_batches`].
+    pub(crate) fn has_lost_batches(&self) -> bool {
+        self.log().has_lost_batches()
+    }
+
+    /// See [`Log::forget_lost_batches`].
+    pub(crate) fn forget_lost_batches(&self) -> Result<(), StorageError> {
+        self.log().forget_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
     }
 
     /// Opens or makes the log in the folder and rebuilds the producers from the newest snapshot and what follows it.

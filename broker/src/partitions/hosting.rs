@@ -10,6 +10,7 @@ use milena_protocol::{NodeId, Offset, PartitionIndex};
 use milena_storage::{Opening, PartitionKey, StorageError, dir};
 
 use super::checkpoints::File;
+use super::lost::is_electable;
 use super::{Inner, LogDir, key, live_replica};
 use crate::partition::{Opened, Partition};
 
@@ -52,15 +53,13 @@ impl LogToOpen<'_> {
     }
 
     /// Whether the opened log ends below an offset that its checkpoints call committed. The stored high watermark is some
-    /// seconds old, so batches that recovery found after damage count as committed too.
+    /// seconds old, so all batches that recovery lost to damage count as committed too.
     pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
-        let mut checkpoints = self.dir.checkpoints();
-        if self.recovery.is_some_and(|it| it.has_kept_writes) && partition.has_removed_batches() {
-            checkpoints.set(File::HighWatermarks, &partition.key, BEYOND_ANY_END);
-        }
+        let checkpoints = self.dir.checkpoints();
         let committed =
             [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, &partition.key));
-        committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
+        partition.has_lost_batches()
+            || committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
     }
 
     fn opening(&self, key: &PartitionKey, recovery: Recovery) -> Opening {
@@ -79,6 +78,7 @@ impl LogToOpen<'_> {
             may_have_gaps,
             size_bytes: recovery.size_bytes,
             rebuilds_aborted_index: recovery.rebuilds_aborted_index,
+            has_kept_writes: recovery.has_kept_writes,
             ..Opening::default()
         }
     }
@@ -114,10 +114,9 @@ impl Inner {
             _ => dir.id,
         };
         // Kafka's controller elects by the directory before an assignment, so it needs a second one to end a time offline.
-        let is_electable =
-            assigned.isr.contains(&self.node_id) || assigned.eligible_leader_replicas.contains(&self.node_id);
-        let awaits_election =
-            assigned.leader == NodeId::NONE && is_electable && image.is_active(self.node_id);
+        let awaits_election = assigned.leader == NodeId::NONE
+            && is_electable(self.node_id, assigned)
+            && image.is_active(self.node_id);
         if stored != Some(directory) || awaits_election {
             self.assignments.submit(id, directory);
         }

@@ -24,7 +24,7 @@ use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
 use milena_storage::{
-    CleanShutdown, Disk, PartitionKey, Run, StorageError, machine_has_ended, remember_power_loss,
+    CleanShutdown, Disk, PartitionKey, Run, StorageError, has_earlier_power_loss, machine_has_ended,
 };
 
 use super::checkpoints::Checkpoints;
@@ -51,7 +51,7 @@ pub(crate) struct LogDir {
     /// The last run ended with the machine: logs that were made and never written to may be missing.
     lost_machine: bool,
     /// Logs may not be recovered yet from a power loss, before this run or before an earlier one.
-    pub(super) has_power_loss: AtomicBool,
+    has_power_loss: AtomicBool,
     /// The last run ended with a clean shutdown that closed every log.
     pub(super) closed_all_logs: bool,
     pub(super) checkpoints: Mutex<Checkpoints>,
@@ -109,7 +109,7 @@ impl LogDir {
         if let (Some(CleanShutdown { broker_epoch }), None) = (dir.last_end, dir.last_run) {
             // The mark of the end is gone, should this process be killed before it registers.
             let run = Run { broker_epoch, registers_as: None };
-            dir.last_run = run.write(disk, &dir.folder).ok().map(|()| run);
+            dir.last_run = run.write_as(disk, &dir.folder, dir.has_power_loss()).ok().map(|()| run);
         }
         dir.was_online = dir.is_online();
         Ok(dir)
@@ -120,7 +120,7 @@ impl LogDir {
         self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.folder)?;
         self.last_end = CleanShutdown::take(disk, &self.folder)?;
         self.lost_machine = self.last_end.is_none() && machine_has_ended(disk, &self.folder)?;
-        self.has_power_loss = remember_power_loss(disk, &self.folder, self.lost_machine)?.into();
+        self.has_power_loss = (self.lost_machine || has_earlier_power_loss(disk, &self.folder)?).into();
         Ok(())
     }
 
@@ -169,9 +169,10 @@ impl LogDir {
         self.has_power_loss.load(Ordering::Relaxed)
     }
 
-    /// Whether the directory should have everything that the broker wrote to it.
-    pub(super) fn has_kept_writes(&self) -> bool {
-        self.last_whole_run().is_some() && !self.has_power_loss()
+    /// Whether a log should have everything that the broker wrote to it. A power loss takes a replica out of the ISR and the
+    /// eligible leaders, so one that `is_electable` was recovered since.
+    pub(super) fn has_kept_writes(&self, is_electable: bool) -> bool {
+        self.last_whole_run().is_some() && (is_electable || !self.has_power_loss())
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, folder: PathBuf) {
@@ -250,11 +251,20 @@ impl LogDirs {
         }
     }
 
+    /// Records that every log of `dir` was recovered from a power loss.
+    pub(super) fn forget_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
+        dir.has_power_loss.store(false, Ordering::Relaxed);
+        let mut marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(marked) = marked.as_mut() {
+            marked.is_written = self.write_marks(disk, marked.run).is_empty();
+        }
+    }
+
     /// A directory that rejects the mark keeps none, because the next start must not register as an earlier run did.
     fn write_marks(&self, disk: &dyn Disk, run: Run) -> Vec<StorageError> {
         let write = |dir: &Arc<LogDir>| {
-            let error = run.write(disk, &dir.folder).err()?;
-            if let Err(error) = Run::remove(disk, &dir.folder) {
+            let error = run.write_as(disk, &dir.folder, dir.has_power_loss()).err()?;
+            if let Err(error) = Run::revoke(disk, &dir.folder) {
                 dir.health.fail(&error.to_string());
             }
             Some(error)
@@ -267,7 +277,7 @@ impl LogDirs {
         // A mark that is being written would come after.
         let _marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
         for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
-            if let Err(error) = Run::remove(disk, &dir.folder) {
+            if let Err(error) = Run::revoke(disk, &dir.folder) {
                 tracing::warn!(%error, "a failed directory keeps the mark of a run");
             }
         }

@@ -136,11 +136,17 @@ impl Inner {
         !self.lost.all().contains(key) || may_begin(self.node_id, assigned)
     }
 
-    fn is_known(&self, image: &MetadataImage, (topic, index): &Key) -> bool {
+    pub(super) fn is_known(&self, image: &MetadataImage, (topic, index): &Key) -> bool {
         let partition = image.topic_by_id(*topic).and_then(|topic| topic.partition(*index));
         let directory = partition.and_then(|partition| partition.directory(self.node_id));
-        directory.is_none_or(|directory| directory == LOST)
+        // The report of a log that was created meanwhile replaces the report of its loss.
+        directory.is_none_or(|directory| directory == LOST) || !self.is_missing(&(*topic, *index))
     }
+}
+
+/// Whether the controller takes the replica of `node` to have all committed records.
+pub(super) fn is_electable(node: NodeId, assigned: &PartitionImage) -> bool {
+    assigned.isr.contains(&node) || assigned.eligible_leader_replicas.contains(&node)
 }
 
 /// Whether another replica has all committed records.
@@ -150,7 +156,7 @@ pub(super) fn others_count(node: NodeId, assigned: &PartitionImage) -> bool {
 
 /// Whether an empty log does no harm: it is filled from the leader, or all agree that it is the first one.
 fn may_begin(node: NodeId, assigned: &PartitionImage) -> bool {
-    let counts = || assigned.isr.contains(&node) || assigned.eligible_leader_replicas.contains(&node);
     let is_known = || assigned.directory(node) == Some(LOST);
-    assigned.leader == node || assigned.leader != NodeId::NONE && (is_known() || !counts())
+    assigned.leader == node
+        || assigned.leader != NodeId::NONE && (is_known() || !is_electable(node, assigned))
 }

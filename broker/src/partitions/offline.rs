@@ -5,11 +5,11 @@
 //! | not created | a new log could not be created | [`CLOSED`], if another replica can lead | when a retry succeeds |
 //! | unopened | recovery failed, or the log may be in a failed directory | [`CLOSED`] | when a retry succeeds |
 //! | closed | a change failed and was not undone | [`CLOSED`] | as unopened, once the metadata shows the report |
-//! | incomplete | the log ends below its high watermark, or had batches after damage | [`INCOMPLETE`] | once the metadata shows the report, and see below |
+//! | incomplete | the log ends below its high watermark, or lost batches to damage | [`INCOMPLETE`] | once the metadata shows the report, and see below |
 //!
 //! A closed replica waits for the metadata because it must not lead again in the same epoch: its log and its pending ISR
-//! change are no longer the same. An incomplete one keeps its stored high watermark until then, so the next start finds the
-//! loss too.
+//! change are no longer the same. An incomplete one keeps its stored high watermark or its marker file until then, so the next
+//! start finds the loss too.
 //!
 //! A power loss takes unsynced records from any replica, so the controller's rules for an unclean shutdown decide who leads
 //! then. After any other loss the replica also waits for a leader while another replica can have the records.

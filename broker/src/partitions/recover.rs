@@ -17,6 +17,7 @@ use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
 use super::hosting::{BEYOND_ANY_END, LogToOpen, Recovery};
+use super::lost::is_electable;
 use super::{Hosted, Inner, LogDir, Partitions, key};
 use crate::metrics::StorageMetrics;
 use crate::partition::log_of_future;
@@ -219,25 +220,36 @@ impl Inner {
             dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
             dir.write_checkpoints(&*self.disk, &File::ALL)?;
             self.disk.rename(&folder, &target).with_context(|| format!("rename {}", folder.display()))?;
-            all.insert(key, (dir.clone(), Recovery::default()));
+            let has_kept_writes = dir.has_kept_writes(self.is_electable(image, &key));
+            all.insert(key, (dir.clone(), Recovery { has_kept_writes, ..Recovery::default() }));
         }
         Ok(())
     }
 
-    /// One of two logs of a partition: the one where its record says it is. The other one is set aside.
+    /// One of two logs of a partition: the only one of its topic, or the one where its record says it is. The other one is
+    /// set aside.
     fn choose(
         &self,
         image: &MetadataImage,
         key: &PartitionKey,
         found: [FoundLog; 2],
     ) -> anyhow::Result<FoundLog> {
+        let topic_id = image.topic(&key.topic).map(|topic| topic.id);
+        let is_of_other_topic = |(dir, _): &FoundLog| {
+            let stored = dir::read_topic_id(&*self.disk, &dir.folder.join(key.to_string()));
+            stored.map(|stored| stored.is_some() && stored != topic_id)
+        };
         let partition = image.partition(&key.topic, key.index);
         let assigned = partition.and_then(|partition| partition.directory(self.node_id));
+        let place = match [is_of_other_topic(&found[0])?, is_of_other_topic(&found[1])?] {
+            [_, true] => Some(0),
+            [true, false] => Some(1),
+            [false, false] => found.iter().position(|(dir, _)| Some(dir.id) == assigned),
+        };
         let folders = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
-        let place = found.iter().position(|(dir, _)| Some(dir.id) == assigned);
         let place = place.with_context(|| format!("the log of {key} is in {}, remove one", folders()))?;
         let other = &found[1 - place].0;
-        self.set_aside(other, key, &other.folder.join(key.to_string()))?;
+        self.set_aside_unless_full(other, key, &other.folder.join(key.to_string()))?;
         Ok(found[place].clone())
     }
 
@@ -265,7 +277,7 @@ impl Inner {
                 has_topic_id,
                 checks_whole_log: false,
                 rebuilds_aborted_index: self.rebuilds_aborted_indexes,
-                has_kept_writes: dir.has_kept_writes(),
+                has_kept_writes: dir.has_kept_writes(self.is_electable(image, &key)),
             };
             (key, recovery)
         };
@@ -300,11 +312,7 @@ impl Inner {
             match PartitionKey::of_folder(&entry.name) {
                 Some(key) if key.topic == METADATA_TOPIC => {}
                 Some(key) if self.is_replica(image, &key) => known.push(key),
-                Some(key) => match self.set_aside(dir, &key, &folder) {
-                    // A full directory must open. The next start, or a new log of this name, repeats the rename.
-                    Err(error) if error.is_full() => {}
-                    renamed => renamed?,
-                },
+                Some(key) => self.set_aside_unless_full(dir, &key, &folder)?,
                 None => {}
             }
         }
@@ -315,6 +323,23 @@ impl Inner {
     fn is_replica(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
         let partition = image.partition(&key.topic, key.index);
         partition.is_some_and(|partition| partition.replicas.contains(&self.node_id))
+    }
+
+    fn is_electable(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
+        image.partition(&key.topic, key.index).is_some_and(|partition| is_electable(self.node_id, partition))
+    }
+
+    /// A full directory must open. The next start, or a new log of this name there, repeats the rename.
+    fn set_aside_unless_full(
+        &self,
+        dir: &LogDir,
+        key: &PartitionKey,
+        folder: &Path,
+    ) -> Result<(), StorageError> {
+        match self.set_aside(dir, key, folder) {
+            Err(error) if error.is_full() => Ok(()),
+            renamed => renamed,
+        }
     }
 
     /// Kafka deletes such logs; here an operator's mistake with volumes must not cost data.

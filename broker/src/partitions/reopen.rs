@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_storage::{PartitionKey, forget_power_loss};
+use milena_storage::PartitionKey;
 
 use super::hosting::LogToOpen;
 use super::offline::State;
@@ -111,7 +111,9 @@ impl Inner {
             }
         }
         // After a failed write the log stays offline until the next turn.
-        for partition in accepted.into_iter().filter(|it| self.lower_checkpoints(it).is_ok()) {
+        let is_stored =
+            |it: &Arc<Partition>| it.forget_lost_batches().is_ok() && self.lower_checkpoints(it).is_ok();
+        for partition in accepted.into_iter().filter(is_stored) {
             self.offline().remove(&(partition.topic_id, partition.index));
             self.return_to_service(hosted, partition);
         }
@@ -133,12 +135,11 @@ impl Inner {
         hosted.has_reopened = true;
     }
 
-    /// Removes the marker of a power loss from each directory whose logs all serve again.
+    /// Forgets the power loss of each directory whose logs all serve again.
     pub(super) fn forget_power_losses(&self) {
         let is_recovered = |dir: &&Arc<LogDir>| !self.offline().values().any(|it| Arc::ptr_eq(&it.dir, dir));
         for dir in self.dirs.online().filter(|dir| dir.has_power_loss()).filter(is_recovered) {
-            // The next change repeats a failed removal.
-            dir.has_power_loss.store(forget_power_loss(&*self.disk, &dir.folder).is_err(), Ordering::Relaxed);
+            self.dirs.forget_power_loss(&*self.disk, dir);
         }
     }
 }

@@ -89,7 +89,16 @@ pub(super) fn is_leftover(name: &str) -> bool {
 pub(super) fn write(disk: &dyn Disk, folder: &Path, contents: Contents, now: Timestamp) -> io::Result<u64> {
     let path = folder.join(file_name(contents.id));
     let partial = path.with_added_extension("part");
-    let file = disk.open(&partial, Open::Create)?;
+    // A partial file takes space. The next start repeats a failed removal.
+    let size_bytes =
+        write_file(disk, &partial, contents, now).inspect_err(|_| _ = disk.remove_file(&partial))?;
+    disk.rename(&partial, &path)?;
+    disk.sync_dir(folder)?;
+    Ok(size_bytes)
+}
+
+fn write_file(disk: &dyn Disk, path: &Path, contents: Contents, now: Timestamp) -> io::Result<u64> {
+    let file = disk.open(path, Open::Create)?;
     file.set_len(0)?;
     let mut position = 0;
     let mut first = header(contents.last_contained, now);
@@ -102,8 +111,6 @@ pub(super) fn write(disk: &dyn Disk, folder: &Path, contents: Contents, now: Tim
         position += batch.size_bytes() as u64;
     }
     file.sync()?;
-    disk.rename(&partial, &path)?;
-    disk.sync_dir(folder)?;
     Ok(position)
 }
 

@@ -12,7 +12,6 @@
 //! | `.milena_partial_shutdown` | the same, if a log was offline and still needs recovery |
 //! | `.milena_log_sizes` | per partition, the bytes of the log at the last clean shutdown |
 //! | `.milena_run` | under which epoch the broker is registered, or about to be: see [`Run`](crate::Run) |
-//! | `.milena_power_loss` | exists from the first start after a power loss until every log is recovered |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log on its way out |
 

@@ -30,5 +30,5 @@ pub use log::{
     Placed, ReadLimits, Retention, SegmentSummary, SegmentTimes, TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
-pub use run::{Run, forget_power_loss, machine_has_ended, may_be_snapshot, remember_power_loss};
+pub use run::{Run, has_earlier_power_loss, machine_has_ended, may_be_snapshot};
 pub use transactions::Marker;

@@ -41,6 +41,7 @@ mod condemned;
 mod epochs;
 mod flush;
 mod listing;
+mod loss;
 mod open;
 mod read;
 mod recover;
@@ -114,6 +115,8 @@ pub struct Opening {
     pub size_bytes: Option<u64>,
     /// Derives the whole aborted index from the transaction markers again.
     pub rebuilds_aborted_index: bool,
+    /// The machine has not lost power since the last recovery, so only the last write can be partial.
+    pub has_kept_writes: bool,
 }
 
 /// A batch and where it goes. The stamp is written in place of the batch's own first 16 bytes.
@@ -143,8 +146,6 @@ pub struct Repair {
     pub position: u64,
     /// The bytes that were removed from this segment and the later ones.
     pub bytes: u64,
-    /// Batches followed the damage. An interrupted write leaves none, unless the machine lost power.
-    pub had_batches: bool,
     /// The damage.
     pub reason: String,
     /// The files that hold the removed bytes.
@@ -178,6 +179,7 @@ pub struct Log {
     has_aborted: AtomicBool,
     scanned_bytes: u64,
     repair: Option<Repair>,
+    has_lost_batches: AtomicBool,
     condemned: Mutex<Condemned>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,

@@ -7,6 +7,7 @@
 //! | 3 | while the broker registers, the incarnation id that it registers with, else `-` |
 //! | 4 | the identity of `meta.properties`, which a copy of the directory does not share; `-` where the disk has none |
 //! | 5 | the identity of the mounted file system, which a snapshot of the volume does not share; `-` where the disk has none |
+//! | 6 | `power-loss` from the first start after a power loss until every log is recovered, else `-` |
 //!
 //! A process that is killed leaves everything that it wrote, synced or not, to its successor on the same machine. After the
 //! end of the machine, in a directory that was copied back, and on a volume that was mounted anew, something may be missing:
@@ -22,11 +23,10 @@ use milena_protocol::Uuid;
 
 use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, PARTIAL_SHUTDOWN, read_optional};
 use crate::disk::{Disk, Open, remove_if_there};
-use crate::error::{Context, StorageError};
+use crate::error::StorageError;
 
 const RUN: &str = ".milena_run";
-/// An empty file.
-const POWER_LOSS: &str = ".milena_power_loss";
+const POWER_LOSS: &str = "power-loss";
 /// Spaces pad the mark to this size, so that the next one fits in its place and in one sector.
 const MARK_BYTES: usize = 256;
 /// A word that says nothing.
@@ -47,6 +47,7 @@ struct Mark<'a> {
     run: Run,
     file_id: Option<&'a str>,
     mount_id: Option<&'a str>,
+    has_power_loss: bool,
 }
 
 impl<'a> Mark<'a> {
@@ -58,7 +59,8 @@ impl<'a> Mark<'a> {
             Some(id) => Some(id.parse().ok()?),
         };
         let (file_id, mount_id) = (words.next(), words.next());
-        Some(Self { boot_id, run: Run { broker_epoch, registers_as }, file_id, mount_id })
+        let has_power_loss = words.next() == Some(POWER_LOSS);
+        Some(Self { boot_id, run: Run { broker_epoch, registers_as }, file_id, mount_id, has_power_loss })
     }
 
     fn is_in_copy(&self, disk: &dyn Disk, folder: &Path) -> bool {
@@ -83,15 +85,24 @@ impl Run {
         (is_in_place && mark.is_of_this_boot(disk)).then_some(mark.run)
     }
 
+    /// [`Run::write_as`] for a directory whose logs are recovered.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
+        self.write_as(disk, folder, false)
+    }
+
     /// Writes the mark. An existing one is overwritten in place, which needs no space on a full disk.
     ///
     /// # Errors
     /// Disk errors. The file may then hold the mark of an earlier run, or parts of both.
-    pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
+    pub fn write_as(self, disk: &dyn Disk, folder: &Path, has_power_loss: bool) -> Result<(), StorageError> {
         let Some(boot_id) = disk.boot_id() else { return Ok(()) };
         let incarnation = self.registers_as.map_or_else(|| NOTHING.to_owned(), |id| id.to_string());
         let (file, mount) = (file_id(disk, folder), mount_id(disk, folder));
-        let words = format!("{boot_id} {} {incarnation} {file} {mount}", self.broker_epoch);
+        let power_loss = if has_power_loss { POWER_LOSS } else { NOTHING };
+        let words = format!("{boot_id} {} {incarnation} {file} {mount} {power_loss}", self.broker_epoch);
         let line = format!("{words:<width$}\n", width = MARK_BYTES - 1);
         let path = folder.join(RUN);
         let overwrite = || {
@@ -102,12 +113,16 @@ impl Run {
         overwrite().or_else(|_| disk.replace(&path, line.as_bytes(), true))
     }
 
-    /// Takes the mark away: something that was written may be missing all the same.
+    /// Empties the mark, because something that was written may be missing. The next start treats that as a power loss.
     ///
     /// # Errors
-    /// Of the disk.
-    pub fn remove(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        remove_if_there(disk, &folder.join(RUN))
+    /// Disk errors.
+    pub fn revoke(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
+        let path = folder.join(RUN);
+        // A removal needs neither a file descriptor nor space.
+        disk.open(&path, Open::Existing)
+            .and_then(|file| file.set_len(0))
+            .or_else(|_| remove_if_there(disk, &path))
     }
 }
 
@@ -120,33 +135,17 @@ pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> Result<bool, Storage
     let has_ended = |mark: Mark<'_>| {
         !mark.is_in_copy(disk, folder) && disk.boot_id().is_some_and(|present| present != mark.boot_id)
     };
-    // Only the end of the machine leaves a mark without its words.
+    // The end of the machine, or a revocation, leaves a mark without its words.
     Ok(Mark::parse(&contents).is_none_or(has_ended))
 }
 
-/// Whether the logs of a directory may not be recovered yet from a power loss. `is_new` reports one, which is remembered until
-/// [`forget_power_loss`], because the process may be killed before it has recovered them.
+/// Whether the last run may have left logs that are not recovered yet from an earlier power loss.
 ///
 /// # Errors
 /// Disk errors.
-pub fn remember_power_loss(disk: &dyn Disk, folder: &Path, is_new: bool) -> Result<bool, StorageError> {
-    let path = folder.join(POWER_LOSS);
-    if !is_new {
-        return Ok(read_optional(disk, &path)?.is_some());
-    }
-    match disk.open(&path, Open::Create).context("create", &path) {
-        // A full directory must open, so that retention can free space. Only this run then knows of the power loss.
-        Err(error) if error.is_full() => Ok(true),
-        created => created.map(|_| true),
-    }
-}
-
-/// Records that every log of the directory was recovered.
-///
-/// # Errors
-/// Disk errors.
-pub fn forget_power_loss(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-    remove_if_there(disk, &folder.join(POWER_LOSS))
+pub fn has_earlier_power_loss(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
+    let contents = read_optional(disk, &folder.join(RUN))?;
+    Ok(contents.is_some_and(|contents| Mark::parse(&contents).is_none_or(|mark| mark.has_power_loss)))
 }
 
 /// Whether the directory may be a snapshot of a running broker: its run has no orderly end, and its volume was mounted anew while
@@ -195,11 +194,17 @@ mod tests {
     }
 
     #[test]
-    fn power_loss_is_known_to_this_run_on_a_full_disk() {
-        const NO_SPACE: i32 = 28;
-        let disk = mk_disk();
-        disk.refuse(crate::Call::Open, Some(NO_SPACE));
-        assert!(remember_power_loss(&disk, Path::new(FOLDER), true).unwrap());
+    fn mark_tells_the_next_start_of_a_power_loss() {
+        let (disk, folder) = (mk_disk(), Path::new(FOLDER));
+        assert!(!has_earlier_power_loss(&disk, folder).unwrap());
+        let run = Run { broker_epoch: 7, registers_as: None };
+        for has_power_loss in [true, false] {
+            run.write_as(&disk, folder, has_power_loss).unwrap();
+            assert_eq!(has_earlier_power_loss(&disk, folder).unwrap(), has_power_loss);
+            assert_eq!(read(&disk), Some(run));
+        }
+        Run::revoke(&disk, folder).unwrap();
+        assert!(read(&disk).is_none() && machine_has_ended(&disk, folder).unwrap());
     }
 
     fn read(disk: &MemDisk) -> Option<Run> {

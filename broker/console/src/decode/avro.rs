@@ -67,7 +67,8 @@ impl<'a> Records<'a> {
         let Some(name) = node["name"].as_str() else { return Ok(None) };
         let name = qualify(name, node["namespace"].as_str().unwrap_or(namespace));
         check_name(name.0.len() + name.1.len())?;
-        if matches!(node["type"].as_str(), Some("array" | "map")) {
+        // The parser also accepts a type in the form `{"array": null}`.
+        if node["type"].is_object() || matches!(node["type"].as_str(), Some("array" | "map")) {
             self.containers.insert(name.1);
         }
         for field in node["fields"].as_array().into_iter().flatten() {

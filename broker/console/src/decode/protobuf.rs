@@ -22,7 +22,7 @@ const MAIN: &str = "registered-schema.proto";
 const FIELD_NUMBER_MAX: u32 = 2047;
 /// `import public` statements in all files of a schema. The compiler follows every path through them.
 const PUBLIC_IMPORTS_MAX: usize = 24;
-/// Bytes of options that the parser may copy for the ranges of `extensions` statements in one file.
+/// Bytes of options that the parser may copy for the ranges of `extensions` statements, in all files of a schema.
 const COPIED_OPTION_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -32,6 +32,7 @@ pub(super) struct Protobuf(FileDescriptor);
 struct Resolver {
     sources: Sources,
     public_imports: Cell<usize>,
+    copied_option_bytes: Cell<usize>,
 }
 
 impl FileResolver for Resolver {
@@ -39,7 +40,8 @@ impl FileResolver for Resolver {
         let source = if name == MAIN { Some(&self.sources.main) } else { self.sources.references.get(name) };
         let Some(source) = source else { return GoogleFileResolver::new().open_file(name) };
         check_name(longest_name_bytes(source)).map_err(protox::Error::new)?;
-        if copied_option_bytes(source) > COPIED_OPTION_BYTES_MAX {
+        self.copied_option_bytes.update(|bytes| bytes.saturating_add(copied_option_bytes(source)));
+        if self.copied_option_bytes.get() > COPIED_OPTION_BYTES_MAX {
             return Err(protox::Error::new("it has too many extension ranges with options"));
         }
         let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
@@ -58,7 +60,11 @@ impl FileResolver for Resolver {
 
 impl Protobuf {
     pub(super) fn compile(sources: Sources) -> Result<Self, String> {
-        let mut compiler = Compiler::with_file_resolver(Resolver { sources, public_imports: Cell::new(0) });
+        let mut compiler = Compiler::with_file_resolver(Resolver {
+            sources,
+            public_imports: Cell::new(0),
+            copied_option_bytes: Cell::new(0),
+        });
         let pool = compiler.open_file(MAIN).map_err(|error| error.to_string())?.descriptor_pool();
         pool.get_file_by_name(MAIN).map(Self).ok_or_else(|| "the schema is empty".to_owned())
     }
@@ -108,17 +114,24 @@ fn longest_name_bytes(source: &str) -> usize {
 
 /// The parser copies the options of an `extensions` statement for each comma before them. This counts them in all statements.
 fn copied_option_bytes(source: &str) -> usize {
-    let (mut commas, mut depth, mut start, mut copied) = (0_usize, 0_usize, 0, 0_usize);
-    for (position, letter) in code_of(source) {
-        match (letter, depth) {
-            ('[', 0) => (start, depth) = (position, 1),
-            ('[', _) => depth += 1,
-            (']', 1) => (copied, depth) = (copied.saturating_add(commas.saturating_mul(position - start)), 0),
-            (']', 2..) => depth -= 1,
-            (',', 0) => commas += 1,
-            (';' | '{' | '}', 0) => commas = 0,
+    let (mut commas, mut braces, mut copied) = (0_usize, 0_usize, 0_usize);
+    let (mut start, mut previous) = (None, ' ');
+    for (position, letter) in code_of(source).filter(|(_, letter)| !letter.is_whitespace()) {
+        match letter {
+            // In the value of an option the parser pairs only braces.
+            '{' if braces > 0 || previous == '=' => braces += 1,
+            '}' if braces > 0 => braces -= 1,
+            _ if braces > 0 => {}
+            '[' => start = Some(position),
+            ']' => {
+                let option_bytes = start.take().map_or(0, |start| position - start);
+                copied = copied.saturating_add(commas.saturating_mul(option_bytes));
+            }
+            ',' if start.is_none() => commas += 1,
+            ';' | '{' | '}' => commas = 0,
             _ => {}
         }
+        previous = letter;
     }
     copied
 }

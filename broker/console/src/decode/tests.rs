@@ -94,8 +94,14 @@ async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
     let long_namespace =
         serde_json::json!({"type": "fixed", "name": "F", "namespace": "n".repeat(2000), "size": 1});
     let array_of_itself = r#"{"type": "array", "name": "A", "items": "A"}"#.to_owned();
-    for text in [doubling_records(21), array_of_itself, many_symbols.to_string(), long_namespace.to_string()]
-    {
+    let map_of_itself = r#"{"type": {"map": null}, "name": "A", "values": "A"}"#.to_owned();
+    for text in [
+        doubling_records(21),
+        array_of_itself,
+        map_of_itself,
+        many_symbols.to_string(),
+        long_namespace.to_string(),
+    ] {
         assert!(compiled("AVRO", &text, &[]).await.is_err(), "{text:.100}");
     }
 }
@@ -109,9 +115,14 @@ async fn protobuf_schemas_that_are_expensive_to_compile_are_rejected() {
         format!("package a{};", ".a".repeat(2000)),
         format!("package a{};", " /* ; */ . a".repeat(2000)),
         format!("message {name} {{ message {name} {{}} }}"),
-        format!("message M {{ extensions {} [{declaration}]; }}", ranges.join(",")),
     ] {
         assert!(compiled("PROTOBUF", &text, &[]).await.is_err(), "{text:.100}");
+    }
+    for before in ["", "option a = { [ };"] {
+        let text =
+            format!("{before} message M {{ extensions {} to 200 [{declaration}]; }}", ranges.join(","));
+        let error = compiled("PROTOBUF", &text, &[]).await.unwrap_err();
+        assert!(error.contains("too many extension ranges"), "{error}");
     }
     let imports = |count: usize| {
         (0..count).map(|file| format!("import public '{file}.proto';")).collect::<Vec<_>>().concat()

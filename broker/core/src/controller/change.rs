@@ -28,7 +28,7 @@ use milena_protocol::{NodeId, PartitionIndex, TopicId, Uuid};
 
 use super::view::{NO_LEADER, Rules, Turnover, View};
 use crate::metadata::PartitionImage;
-use crate::metadata::directory::LOST;
+use crate::metadata::directory::{INCOMPLETE, LOST};
 
 /// The leader has everything that was committed.
 pub(super) const RECOVERED: i8 = 0;
@@ -166,8 +166,15 @@ impl<'a> Change<'a> {
         }
         let alive = || self.replicas.iter().copied().find(|node| self.may_lead(*node));
         let is_forced = matches!(self.election, Election::Unclean | Election::FromNothing);
-        let forced = if is_forced { alive().or_else(|| self.leader_from_nothing()) } else { None };
-        forced.map_or(clean(NO_LEADER), unclean)
+        let forced = || alive().or_else(|| self.incomplete_leader()).or_else(|| self.leader_from_nothing());
+        is_forced.then(forced).flatten().map_or(clean(NO_LEADER), unclean)
+    }
+
+    /// A replica that has lost some records has more than one that has lost its log.
+    fn incomplete_leader(&self) -> Option<NodeId> {
+        let is_incomplete = |node: &NodeId| self.before.directory(*node) == Some(INCOMPLETE);
+        let mut incomplete = self.replicas.iter().copied().filter(is_incomplete);
+        incomplete.find(|node| self.view.may_lead(self.turnover, *node))
     }
 
     /// A broker that begins another log in place of one that is gone. A person may also give up one that is out of reach.

@@ -160,7 +160,8 @@ impl Offsets {
     /// pending ones: a tombstone would remove those too.
     pub(super) fn of_deleted(&self, deleted: &[(ByteString, TopicId)]) -> Vec<GroupRecord> {
         let (mut removed, mut kept) = (BTreeSet::new(), BTreeSet::new());
-        for (topic, id) in deleted {
+        let ids: BTreeSet<TopicId> = deleted.iter().map(|(_, id)| *id).collect();
+        for (topic, _) in deleted {
             let committed = self.groups.iter().flat_map(|(group, topics)| {
                 let partitions = topics.get(topic).into_iter().flatten();
                 partitions.map(move |(partition, offset)| (group, *partition, offset))
@@ -168,7 +169,7 @@ impl Offsets {
             let pending = self.pending.values().flatten().filter(|(key, _)| key.1 == *topic);
             let pending = pending.map(|(key, offset)| (&key.0, key.2, offset));
             for (group, partition, offset) in committed.chain(pending) {
-                let is_deleted = offset.topic_id.is_zero() || offset.topic_id == *id;
+                let is_deleted = offset.topic_id.is_zero() || ids.contains(&offset.topic_id);
                 let keys = if is_deleted { &mut removed } else { &mut kept };
                 keys.insert((group, topic, partition));
             }

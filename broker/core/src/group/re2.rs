@@ -11,6 +11,8 @@ const REPETITIONS_MAX: u32 = 1_000;
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Uses of `\p`, `\P`, `\W` and `\D`. The parser expands each into kilobytes before [`COMPILED_BYTES_MAX`] applies.
 const UNICODE_CLASSES_MAX: usize = 256;
+/// Those and classes in brackets, with the flag `i`. The parser then visits up to a million code points for each.
+const FOLDED_CLASSES_MAX: usize = 16;
 
 /// Compiles an expression that must match a whole name.
 ///
@@ -23,7 +25,11 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
     };
     let translated = translate(pattern)?;
     let classes = translated.split('\\').skip(1).filter(|escaped| escaped.starts_with(['p', 'P', 'W', 'D']));
-    if classes.count() > UNICODE_CLASSES_MAX {
+    let classes = classes.count();
+    let ignores_case = pattern.split('(').any(|group| flags(group).any(|flag| flag == 'i'));
+    if classes > UNICODE_CLASSES_MAX
+        || ignores_case && classes + pattern.matches('[').count() > FOLDED_CLASSES_MAX
+    {
         return Err("too many character classes".to_owned());
     }
     // Alone first: between the anchors `a)(b` would be an expression.
@@ -109,13 +115,26 @@ fn repetition(text: &str) -> Result<usize, &'static str> {
 }
 
 fn has_unknown_flag(group: &str) -> bool {
+    flags(group).any(|flag| "xRu".contains(flag))
+}
+
+/// The flags at the start of a group, after its parenthesis.
+fn flags(group: &str) -> impl Iterator<Item = char> {
     let flags = group.strip_prefix('?').unwrap_or_default().chars();
-    flags.take_while(|flag| flag.is_ascii_alphabetic() || *flag == '-').any(|flag| "xRu".contains(flag))
+    flags.take_while(|flag| flag.is_ascii_alphabetic() || *flag == '-')
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_classes_are_rejected_only_if_case_is_ignored() {
+        let classes = r"[\S]".repeat(FOLDED_CLASSES_MAX + 1);
+        assert!(compile_pattern(&classes).is_ok());
+        assert!(compile_pattern("(?i)[a-z]+-[0-9]").unwrap().is_match("Orders-1"));
+        assert_eq!(compile_pattern(&format!("(?i){classes}")).unwrap_err(), "too many character classes");
+    }
 
     /// The parser expands each class into hundreds of ranges before the limit on the compiled size applies.
     #[test]

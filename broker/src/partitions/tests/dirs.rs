@@ -169,7 +169,7 @@ async fn a_rejected_mark_is_written_when_the_disk_has_space_again() {
 async fn a_full_directory_opens_although_an_unknown_log_cannot_be_renamed() {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
     open(&disk, &image, &[]).await.close(7).await.unwrap();
-    disk.create_dir_all(&Path::new(FOLDERS[1]).join("unknown-0")).unwrap();
+    disk.create_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-9"))).unwrap();
     disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
     let partitions = open(&disk, &image, &[]).await;
     assert!(partitions.dirs()[1].is_online() && of(&partitions, 1).is_ok());
@@ -214,6 +214,18 @@ async fn of_two_logs_of_a_partition_the_one_that_the_record_names_counts() {
     let again = open(&disk, &image, &[]).await;
     assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
     assert!(names(&disk, FOLDERS[1]).iter().all(|name| name.ends_with("-stray")));
+}
+
+#[tokio::test]
+async fn of_two_logs_of_a_partition_one_of_another_topic_never_counts() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    produce(&of(&open(&disk, &image, &[]).await, 0).unwrap(), crate::partition::now());
+    let other = Path::new(FOLDERS[1]).join(format!("{TOPIC}-0"));
+    disk.create_dir_all(&other).unwrap();
+    dir::write_topic_id(&disk, &other, milena_protocol::TopicId(Uuid::from_u128(77))).unwrap();
+    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    let again = open(&disk, &mk_image(&[UNASSIGNED]), &[]).await;
+    assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
 }
 
 #[tokio::test]

@@ -58,6 +58,18 @@ async fn log_that_was_removed_is_reported_and_made_again_once_another_replica_le
 }
 
 #[tokio::test]
+async fn start_does_not_wait_for_the_loss_report_of_a_log_that_was_created_again() {
+    let (disk, image) = mk_written().await;
+    disk.remove_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-1"))).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    let key = (image.topics().next().unwrap().id, PartitionIndex(1));
+    assert!(!partitions.0.is_known(&image, &key));
+    let elected = led(&image, 1, 2, IDS[1]);
+    partitions.apply(&elected);
+    assert!(partitions.0.is_known(&elected, &key));
+}
+
+#[tokio::test]
 async fn emptied_directory_has_lost_all_of_its_logs() {
     let (disk, image) = mk_written().await;
     disk.remove_dir_all(Path::new(FOLDERS[1])).unwrap();

@@ -51,11 +51,27 @@ async fn only_copy_of_a_closed_log_is_kept() {
     produce(&of(&partitions, 0).unwrap(), crate::partition::now());
     partitions.move_replica(TOPIC, PartitionIndex(0), FOLDERS[1]).unwrap();
     while partitions.move_on() {}
+    partitions.mark_run(Run { broker_epoch: 7, registers_as: None }).await;
     let disk = disk.crash(Survival::All);
     disk.remove_dir_all(&Path::new(FOLDERS[0]).join(format!("{TOPIC}-0"))).unwrap();
     let partitions = open(&disk, &led(&image, 0, NOBODY, CLOSED), &[]).await;
     assert_eq!(names(&disk, FOLDERS[1]), [format!("{TOPIC}-0")]);
     assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+    partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
+    assert!(!turn(&partitions), "broker 2 can have more records than the copy");
+}
+
+#[tokio::test]
+async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    produce(&of(&open(&disk, &image, &[]).await, 0).unwrap(), crate::partition::now());
+    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
+    Run { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(FOLDERS[0]), true).unwrap();
+    for (leader, report) in [(NOBODY, vec![(0, INCOMPLETE)]), (2, vec![])] {
+        let partitions = open(&disk.crash(Survival::All), &led(&image, 0, leader, IDS[0]), &[]).await;
+        assert_eq!(reported(&partitions), report);
+    }
 }
 
 #[tokio::test]

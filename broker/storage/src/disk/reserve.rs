@@ -101,7 +101,9 @@ fn is_full(error: &io::Error) -> bool {
 
 impl Disk for ReservingDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
-        if !path.starts_with(&self.log_folder) {
+        // Snapshots are large, and the broker keeps running without a new one.
+        let is_snapshot = path.extension().is_some_and(|extension| extension == "part");
+        if !path.starts_with(&self.log_folder) || is_snapshot {
             return FsDisk.open(path, open);
         }
         let file = match open {

@@ -6,6 +6,7 @@ use std::path::Path;
 use milena_protocol::Offset;
 
 use super::clean::swap;
+use super::loss::LOSS_MARKER;
 use super::open::REBUILD_MARKER;
 use crate::disk::{Disk, remove_if_there};
 use crate::error::{Context, StorageError};
@@ -19,6 +20,7 @@ pub(super) struct Listing {
     /// The offsets of the producer snapshots.
     pub(super) snapshots: BTreeSet<Offset>,
     pub(super) has_rebuild_marker: bool,
+    pub(super) has_loss_marker: bool,
 }
 
 impl Listing {
@@ -59,6 +61,7 @@ impl Listing {
                 .filter_map(|entry| offset_of_name(&entry.name, producers::EXTENSION))
                 .collect(),
             has_rebuild_marker: entries.iter().any(|entry| entry.name == REBUILD_MARKER),
+            has_loss_marker: entries.iter().any(|entry| entry.name == LOSS_MARKER),
         })
     }
 }

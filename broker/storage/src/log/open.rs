@@ -11,11 +11,12 @@ use arc_swap::ArcSwap;
 use milena_protocol::Offset;
 
 use super::listing::Listing;
+use super::loss::create_marker;
 use super::recover::Recovery;
 use super::replay::index_of;
 use super::{Log, LogConfig, Opening, Writer, epochs};
 use crate::aborted;
-use crate::disk::{Disk, Open, remove_if_there};
+use crate::disk::{Disk, remove_if_there};
 use crate::error::{Context, StorageError};
 use crate::segment::ListedSegment;
 
@@ -33,9 +34,7 @@ pub(super) fn open(
     let rebuilds = opening.rebuilds_aborted_index || may_lack_aborts(&listing, &opening);
     if rebuilds {
         // Recovery is about to create the missing indexes, which are the only sign of the loss.
-        let marker = folder.join(REBUILD_MARKER);
-        disk.open(&marker, Open::Create).context("create", &marker)?;
-        disk.sync_dir(folder).context("sync folder", folder)?;
+        create_marker(&*disk, folder, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, folder)?;
     let mut recovery =
@@ -47,6 +46,7 @@ pub(super) fn open(
     if stored_epochs.is_none() || start_offset < end && !covers_start {
         recovery.collect_epochs()?;
     }
+    let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
     let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
     epochs.retain(|start| start.start_offset < end);
     let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
@@ -75,6 +75,7 @@ pub(super) fn open(
         snapshots: Mutex::new(listing.snapshots),
         scanned_bytes,
         repair,
+        has_lost_batches,
         condemned: Mutex::default(),
         syncs: Mutex::default(),
         is_closed: AtomicBool::new(false),
@@ -115,7 +116,8 @@ fn may_lack_aborts(listing: &Listing, opening: &Opening) -> bool {
 }
 
 fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
-    log.repair_aborted_index(log.first_base_offset()).map_err(|mut error| {
+    // A repair that stopped at damage would have removed the later entries of the old index.
+    log.check_markers().map_err(|mut error| {
         if let StorageError::Corrupt { reason, .. } = &mut error {
             *reason = format!(
                 "{reason}; the aborted index cannot be rebuilt (delete {REBUILD_MARKER} to skip that)"
@@ -123,6 +125,7 @@ fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
         }
         error
     })?;
+    log.repair_aborted_index(log.first_base_offset())?;
     log.segments.load().iter().try_for_each(|segment| segment.aborted.sync())?;
     log.sync_names()?;
     remove_if_there(&*log.disk, &log.folder.join(REBUILD_MARKER))

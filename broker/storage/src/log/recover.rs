@@ -15,6 +15,7 @@ use milena_protocol::records::BatchHeader;
 
 use super::append::OFFSET_MAX;
 use super::listing::Listing;
+use super::loss::{LOSS_MARKER, create_marker, ends_with_partial_write};
 use super::side_files::SideFiles;
 use super::{EpochStart, LogConfig, Opening, Repair, epochs};
 use crate::disk::Disk;
@@ -31,6 +32,7 @@ pub(super) struct Recovery<'a> {
     pub(super) epochs: Vec<EpochStart>,
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) repair: Option<Repair>,
+    pub(super) has_lost_batches: bool,
     pub(super) scanned_bytes: u64,
     pub(super) has_scanned_marker: bool,
     /// The state of the last segment, if it was read.
@@ -54,6 +56,7 @@ impl<'a> Recovery<'a> {
             epochs,
             segments,
             repair,
+            has_lost_batches: false,
             scanned_bytes: 0,
             has_scanned_marker: false,
             indexer,
@@ -297,8 +300,10 @@ impl<'a> Recovery<'a> {
         let position = u64::from(segment.end().position);
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
-        let had_batches =
-            later.iter().any(|it| it.log_bytes > 0) || find_whole_batch(segment, position)?.is_some();
+        if self.opening.has_kept_writes && !(later.is_empty() && ends_with_partial_write(segment)?) {
+            create_marker(self.disk, self.folder, LOSS_MARKER)?;
+            self.has_lost_batches = true;
+        }
         let mut side_files = SideFiles::new(self.disk, self.folder, self.opening.now);
         later.iter().rev().try_for_each(|listed| side_files.take_segment(listed))?;
         side_files.copy_tail(segment)?;
@@ -306,8 +311,7 @@ impl<'a> Recovery<'a> {
         segment.cut_to_end()?;
         // If the next crash lost the truncation, old batches could seem to follow new ones.
         segment.sync()?;
-        self.repair =
-            Some(Repair { path: segment.path.clone(), position, bytes, had_batches, reason, side_files });
+        self.repair = Some(Repair { path: segment.path.clone(), position, bytes, reason, side_files });
         Ok(())
     }
 

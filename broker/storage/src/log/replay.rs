@@ -40,6 +40,11 @@ impl Log {
         Ok(from)
     }
 
+    /// Reads everything that a repair of the whole aborted index reads, and changes nothing.
+    pub(super) fn check_markers(&self) -> Result<(), StorageError> {
+        self.replay_from(self.first_base_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
+    }
+
     /// Makes the aborted index agree with the markers from `from` on. Correct entries are not written again.
     pub(super) fn repair_aborted_index(&self, from: Offset) -> Result<(), StorageError> {
         let segments = self.segments.load_full();

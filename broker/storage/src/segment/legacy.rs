@@ -19,7 +19,7 @@ use milena_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp}
 /// The bytes of the shortest entry, which has magic 0 and neither key nor value.
 const ENTRY_BYTES_MIN: usize = 26;
 const LENGTH_MIN: i32 = 14;
-const MAGIC_AT: usize = 16;
+pub(super) const MAGIC_AT: usize = 16;
 
 pub(super) fn is_legacy(bytes: &[u8]) -> bool {
     matches!(bytes.get(MAGIC_AT), Some(0 | 1))

@@ -1,6 +1,7 @@
 //! Walks through the batches of a segment: headers alone for lookups, whole batches with their CRC for recovery.
 
 use bytes::{Buf as _, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
 use milena_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader, RecordBatch};
 
 use super::{Segment, batch_size, legacy};
@@ -12,6 +13,10 @@ const WALK_BYTES: usize = 4 * 1024;
 const FAR_WALK_BYTES: usize = 64 * 1024;
 /// Bytes read at once while checking whole batches.
 const CHECK_BYTES: usize = 1024 * 1024;
+/// The position of the attributes in a batch of format 2.
+const CRC_COVERS_FROM: u64 = 21;
+/// The bytes that a search for a batch checks, beyond the size of the file. Records can contain what looks like headers.
+const SEARCH_EXTRA_BYTES_MAX: u64 = 256 << 20;
 
 /// Yields the position and header of each batch in a range that is known to hold whole batches.
 pub(crate) struct HeaderWalk<'a> {
@@ -115,6 +120,26 @@ impl<'a> BatchCheck<'a> {
         Ok(Checked { position: self.position, header: *batch.header(), batch: Some(batch) })
     }
 
+    /// Checks the CRC of a large batch before its length reserves any memory.
+    fn check_in_pieces(&self, size: u64) -> Result<Option<BatchError>, StorageError> {
+        let stored = match parse_header(&self.chunk) {
+            Ok(header) => header.crc,
+            Err(damage) => return Ok(Some(damage)),
+        };
+        let (algorithm, covered_from) = match legacy::is_legacy(&self.chunk) {
+            true => (CrcAlgorithm::Crc32IsoHdlc, legacy::MAGIC_AT as u64),
+            false => (CrcAlgorithm::Crc32Iscsi, CRC_COVERS_FROM),
+        };
+        let (mut digest, mut piece) = (Digest::new(algorithm), vec![0; CHECK_BYTES]);
+        for from in (covered_from..size).step_by(CHECK_BYTES) {
+            let piece = &mut piece[..(size - from).min(CHECK_BYTES as u64) as usize];
+            self.segment.read_at(piece, self.position + from)?;
+            digest.update(piece);
+        }
+        let computed = (digest.finalize() & u64::from(u32::MAX)) as u32;
+        Ok((computed != stored).then_some(BatchError::Crc { stored, computed }))
+    }
+
     fn take(&mut self) -> Result<Option<Result<Checked, BatchError>>, StorageError> {
         loop {
             match self.take_from_chunk() {
@@ -127,6 +152,12 @@ impl<'a> BatchCheck<'a> {
                     let size = (needed as u64).max(CHECK_BYTES as u64).min(left);
                     // A legacy entry can be shorter than the header of a batch.
                     let knows_format = self.chunk.len() as u64 >= left.min(BATCH_HEADER_BYTES as u64);
+                    if knows_format
+                        && (CHECK_BYTES as u64 + 1..=left).contains(&(needed as u64))
+                        && let Some(damage) = self.check_in_pieces(needed as u64)?
+                    {
+                        return Ok(Some(Err(damage)));
+                    }
                     if knows_format && needed as u64 > left
                         || !self.read(usize::try_from(size).unwrap_or(usize::MAX))?
                     {
@@ -161,9 +192,12 @@ impl Iterator for BatchCheck<'_> {
     }
 }
 
-/// The position of the first whole batch at or after `from`, wherever it begins.
+/// The position of the first whole batch at or after `from`, wherever it begins. A search that reaches its limit returns
+/// the position that it could not check.
 pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u64>, StorageError> {
     let size = segment.file_size()?;
+    let mut budget = size + SEARCH_EXTRA_BYTES_MAX;
+    let offsets = segment.end().offset..=segment.base_offset + i64::from(u32::MAX);
     for start in (from..size).step_by(CHECK_BYTES) {
         // The chunks overlap by one header.
         let mut chunk =
@@ -178,8 +212,17 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
         }
         for at in 0..read.min(CHECK_BYTES) {
             let position = start + at as u64;
-            let fits = |header: BatchHeader| position + u64::from(batch_size(&header)) <= size;
-            if parse_header(&chunk[at..read]).is_ok_and(fits) && is_whole(segment, position)? {
+            let Ok(header) = parse_header(&chunk[at..read]) else { continue };
+            let bytes = u64::from(batch_size(&header));
+            // No CRC covers the base offset, which can be the damage of the first batch.
+            let can_follow = position == from || offsets.contains(&header.base_offset);
+            // Binary data often looks like the header of a legacy entry. Kafka limited those to 1 MB by default.
+            let is_likely = !legacy::is_legacy(&chunk[at..read]) || bytes <= CHECK_BYTES as u64;
+            if !can_follow || !is_likely || position + bytes > size {
+                continue;
+            }
+            budget = budget.saturating_sub(bytes);
+            if budget == 0 || is_whole(segment, position, bytes)? {
                 return Ok(Some(position));
             }
         }
@@ -187,7 +230,8 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
     Ok(None)
 }
 
-fn is_whole(segment: &Segment, position: u64) -> Result<bool, StorageError> {
+fn is_whole(segment: &Segment, position: u64, bytes: u64) -> Result<bool, StorageError> {
     let mut check = BatchCheck { segment, position, chunk: Bytes::new(), damage: None };
+    check.read(bytes.min(CHECK_BYTES as u64) as usize)?;
     check.next().transpose().map(|found| found.is_some())
 }

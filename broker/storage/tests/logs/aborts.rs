@@ -257,3 +257,17 @@ fn rebuild_that_meets_damage_names_the_way_to_skip_it() {
     disk.remove_file(&std::path::Path::new(FOLDER).join(REBUILD_MARKER)).unwrap();
     assert_eq!(all(&mk_large_log(&disk, opening)), aborted);
 }
+
+#[test]
+fn rebuild_that_meets_damage_keeps_the_later_entries_of_the_old_index() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 4);
+    let (opening, index) = (stop(&log), segment_file(0, "txnindex"));
+    overwrite(&disk, &index, 9, b"?");
+    overwrite(&disk, &segment_file(0, "log"), 2 * log.size_bytes() / 4 - 1, b"?");
+    let (before, rebuilding) =
+        (disk.read(&index).unwrap(), Opening { rebuilds_aborted_index: true, ..opening });
+    assert!(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), rebuilding).is_err());
+    assert_eq!(disk.read(&index).unwrap(), before);
+}

@@ -5,6 +5,7 @@
 mod aborts;
 mod compaction;
 mod crashes;
+mod losses;
 mod recovery;
 mod retention;
 mod support;

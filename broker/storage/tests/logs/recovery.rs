@@ -8,19 +8,11 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{Call, Disk, Log, MemDisk, Open, Opening, Placed, ReadLimits, StorageError, Survival};
 
 use crate::support::{
-    FOLDER, append, batches_of, files, mk_config, mk_plain, open, overwrite, segment_file, stop,
+    FOLDER, append, batches_of, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file, stop,
 };
 
 const BATCH_BYTES: u64 = 100;
 const NO_SPACE: i32 = 28;
-
-/// Segments of six batches, at the offsets 0, 6, 12 and so on.
-fn mk_disk(batches: i64) -> MemDisk {
-    let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
-    (0..batches).for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
-    disk
-}
 
 fn contents(disk: &MemDisk, ending: &str) -> Vec<u8> {
     files(disk, ending).iter().flat_map(|path| disk.read(path).unwrap()).collect()

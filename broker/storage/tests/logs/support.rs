@@ -37,6 +37,14 @@ pub(crate) fn mk_plain(timestamp: i64) -> RecordBatch {
     builder.build()
 }
 
+/// A log with segments of six batches, at the offsets 0, 6, 12 and so on.
+pub(crate) fn mk_disk(batches: i64) -> MemDisk {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    (0..batches).for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
+    disk
+}
+
 pub(crate) fn segment_file(base_offset: i64, extension: &str) -> PathBuf {
     Path::new(FOLDER).join(format!("{base_offset:020}.{extension}"))
 }

@@ -170,3 +170,16 @@ fn last_replica_in_sync_stays_eligible_if_its_log_is_closed_but_not_if_it_is_inc
         assert_eq!(cluster.state(0).0, leader);
     }
 }
+
+#[test]
+fn unclean_election_prefers_an_incomplete_log_to_none() {
+    let mut cluster = Cluster::with_two_directories();
+    [3, 2, 1].into_iter().for_each(|id| cluster.register_with(id, true, &[directory(id), second(id)]));
+    for (id, report) in [(1, LOST), (2, INCOMPLETE)] {
+        cluster.assign(id, report, None, 0).unwrap();
+        cluster.unfence(id);
+    }
+    assert_eq!(cluster.state(0), (-1, vec![], vec![]));
+    cluster.elect(1, 0).unwrap();
+    assert_eq!(cluster.state(0), (2, vec![2], vec![]));
+}

@@ -151,6 +151,15 @@ fn deleted_topics_take_their_offsets_along() {
 }
 
 #[test]
+fn topic_that_is_deleted_twice_takes_its_offsets_along() {
+    let mut world = World::new();
+    world.ask(commit(caller(&ByteString::new(), -1), 5));
+    let ids = [topic_id(), TopicId(Uuid::from_u128(99))];
+    world.ask(Request::TopicsDeleted(ids.map(|id| ("truck_gps".into(), id)).to_vec()));
+    assert_eq!(fetch(&mut world), Vec::new());
+}
+
+#[test]
 fn only_groups_without_members_can_be_deleted() {
     let mut world = World::new();
     let a = world.stable(&["a"]).remove(0);

@@ -1,0 +1,101 @@
+//! How recovery tells the partial write of a killed process from damage that has destroyed batches.
+
+use std::sync::Arc;
+
+use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
+use milena_protocol::{LeaderEpoch, Offset};
+use milena_storage::disk::{Crash, crash_everywhere};
+use milena_storage::{Disk, Log, LogConfig, MemDisk, Open, Opening, Survival};
+
+use crate::support::{FOLDER, append, mk_config, mk_disk, open, overwrite, segment_file};
+
+const MIB: u64 = 1 << 20;
+
+fn after_kill() -> Opening {
+    Opening { has_kept_writes: true, ..Opening::default() }
+}
+
+fn resize(disk: &MemDisk, bytes: u64) {
+    disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(bytes).unwrap();
+}
+
+fn change(disk: &MemDisk, position: u64, bytes: &[u8]) {
+    overwrite(disk, &segment_file(0, "log"), position, bytes);
+}
+
+fn mk_batch(value: &[u8]) -> RecordBatch {
+    let mut builder = BatchBuilder::default();
+    builder.push(NewRecord { value: Some(value), ..NewRecord::default() });
+    builder.build()
+}
+
+fn open_large(disk: &MemDisk) -> Log {
+    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), after_kill()).unwrap()
+}
+
+#[test]
+fn only_a_partial_last_batch_is_no_loss() {
+    type Damage = fn(&MemDisk);
+    let cases: [(&str, Damage, bool); 8] = [
+        ("partial header", |disk| resize(disk, 205), false),
+        ("partial records", |disk| resize(disk, 290), false),
+        ("partial write to a preallocated file", |disk| [290, 600].map(|it| resize(disk, it))[0], false),
+        ("changed byte in the last batch", |disk| change(disk, 290, b"?"), true),
+        ("changed magic of the last batch", |disk| change(disk, 216, b"?"), true),
+        ("changed base offset of the last batch", |disk| change(disk, 200, b"?"), true),
+        ("length that reaches beyond later batches", |disk| change(disk, 109, b"?"), true),
+        (
+            "partial batch before a later segment",
+            |disk| (resize(disk, 290), overwrite(disk, &segment_file(3, "log"), 0, b"")).0,
+            true,
+        ),
+    ];
+    for (name, damage, is_loss) in cases {
+        let disk = mk_disk(3);
+        damage(&disk);
+        assert!(
+            !open(&disk.crash(Survival::All), Opening::default()).has_lost_batches(),
+            "{name}: power loss"
+        );
+        let log = open(&disk, after_kill());
+        assert_eq!((log.repair().is_some(), log.has_lost_batches()), (true, is_loss), "{name}");
+    }
+}
+
+#[test]
+fn loss_is_known_wherever_its_recovery_ends_and_until_it_is_forgotten() {
+    let damaged = mk_disk(14);
+    change(&damaged, 290, b"?");
+    damaged.sync_all(FOLDER.as_ref()).unwrap();
+    let recover =
+        |disk: &MemDisk| drop(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), after_kill()));
+    let check = |crash: &Crash, (): &()| {
+        let log = open(&crash.disk, after_kill());
+        assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(2), true));
+        log.forget_lost_batches().unwrap();
+        assert!(!log.has_lost_batches() && !open(&crash.disk, after_kill()).has_lost_batches());
+    };
+    crash_everywhere(|| damaged.crash(Survival::All), recover, check);
+}
+
+#[test]
+fn large_batch_is_checked_like_a_small_one() {
+    let disk = MemDisk::new();
+    let (log, batch) = (open_large(&disk), mk_batch(&vec![7; 5 << 19]));
+    (0..2).for_each(|_| assert!(append(&log, &batch, 0).is_ok()));
+    assert_eq!(open_large(&disk.crash(Survival::All)).end_offset(), Offset(2));
+    change(&disk, 4 * MIB, b"?");
+    assert_eq!(open_large(&disk).end_offset(), Offset(1));
+}
+
+#[test]
+fn records_that_look_like_headers_do_not_make_recovery_read_without_a_limit() {
+    let mut header = mk_batch(b"").stamped(Offset(5), LeaderEpoch(0)).bytes().to_vec();
+    header[8..12].copy_from_slice(&(8_i32 << 20).to_be_bytes());
+    let disk = MemDisk::new();
+    append(&open_large(&disk), &mk_batch(&header.repeat(1_000)), 0).unwrap();
+    [60_000, 9 * MIB].into_iter().for_each(|bytes| resize(&disk, bytes));
+    let disk = disk.crash(Survival::All);
+    assert_eq!(open_large(&disk).end_offset(), Offset(0));
+    assert!(disk.bytes_read() < 400 * MIB, "{} bytes", disk.bytes_read());
+}
