@@ -271,3 +271,70 @@ fn rebuild_that_meets_damage_keeps_the_later_entries_of_the_old_index() {
     assert!(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), rebuilding).is_err());
     assert_eq!(disk.read(&index).unwrap(), before);
 }
+
+#[test]
+fn ordinary_traces_of_a_crash_cause_no_rebuild() {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    let aborted = transact(&log, 30);
+    let (last, clean) = (log.active_base_offset(), stop(&log));
+    let after_crash = |recovery_point| Opening { recovery_point: Some(recovery_point), ..Opening::default() };
+    let before_last = log.segments().iter().rev().nth(1).unwrap().base_offset;
+    let remove_index = |disk: &MemDisk| disk.remove_file(&segment_file(last.0, "index")).unwrap();
+    let tear =
+        |base: Offset| move |disk: &MemDisk| overwrite(disk, &segment_file(base.0, "txnindex"), 340, b"?");
+    let cases: [(Damage<'_>, Opening, bool); 7] = [
+        (&remove_index, after_crash(last), false),
+        (&remove_index, after_crash(last + 1), true),
+        (&remove_index, Opening { recovery_point: None, ..clean }, true),
+        (&tear(last), after_crash(log.end_offset()), false),
+        (&tear(last), clean, true),
+        (&tear(before_last), after_crash(before_last + 1), false),
+        (&tear(before_last), after_crash(last), true),
+    ];
+    // Only a rebuild brings these entries back.
+    disk.remove_file(&segment_file(0, "txnindex")).unwrap();
+    for (number, (damage, opening, is_rebuilt)) in cases.into_iter().enumerate() {
+        let disk = disk.crash(Survival::All);
+        damage(&disk);
+        assert_eq!(all(&open(&disk, opening)) == aborted, is_rebuilt, "{number}");
+    }
+}
+
+#[test]
+fn first_abort_of_a_segment_is_indexed_after_a_crash_took_its_file() {
+    let disk = MemDisk::new();
+    let aborted = transact(&mk_large_log(&disk, Opening::default()), 1);
+    append(&mk_large_log(&disk, Opening::default()), &data(1), 0).unwrap();
+    disk.remove_file(&segment_file(0, "txnindex")).unwrap();
+    assert_eq!(all(&mk_large_log(&disk, Opening::default())), aborted);
+}
+
+#[test]
+fn lookups_and_starts_read_no_more_than_they_need() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 3_000);
+    let bytes_to_look_up = |from| {
+        let before = disk.bytes_read();
+        assert_eq!(log.aborted_transactions(Offset(from), Offset(from + 2)).unwrap().len(), 1);
+        disk.bytes_read() - before
+    };
+    let block_bytes = 120 * ENTRY_BYTES;
+    assert!(bytes_to_look_up(5_994) < 2 * block_bytes, "the end is searched first");
+    assert!((0..5_900).step_by(6).all(|from| bytes_to_look_up(from) <= 7 * block_bytes));
+    let opening = stop(&log);
+    let disk = disk.crash(Survival::All);
+    mk_large_log(&disk, opening);
+    assert!(disk.bytes_read() < 100, "a clean start reads only the epochs");
+}
+
+#[test]
+fn entry_whose_marker_is_not_after_its_first_record_is_damage() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 4);
+    overwrite(&disk, &segment_file(0, "txnindex"), 2 * ENTRY_BYTES + 10, &7_i64.to_be_bytes());
+    let error = log.aborted_transactions(Offset(0), Offset(8)).unwrap_err();
+    assert!(matches!(error, StorageError::Corrupt { position: 68, .. }), "{error}");
+}

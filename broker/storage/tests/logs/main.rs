@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod aborts;
+mod cleanings;
 mod compaction;
 mod crashes;
 mod losses;
 mod recovery;
 mod retention;
+mod starts;
 mod support;

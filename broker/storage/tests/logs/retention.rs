@@ -97,3 +97,23 @@ fn sweep_for_a_full_disk_does_not_wait_for_the_delay() {
     log.sweep_now().unwrap();
     assert!(files(&disk, ".deleted").is_empty());
 }
+
+#[test]
+fn failed_call_other_than_a_full_disk_is_not_worked_around() {
+    let retention = Retention { age_ms_max: Some(1), bytes_max: None };
+    let disk = MemDisk::new();
+    let log = mk_log(&disk, &[1, 1]);
+    disk.refuse(Call::Rename, Some(24));
+    assert!(
+        log.roll_if_expired(NOW, retention, Offset(12), &Vec::new()).is_err_and(|it| it.is_out_of_files())
+    );
+    assert!(log.delete_old(NOW, retention, Offset(12)).is_err() && log.is_closed());
+    assert_eq!(files(&disk, ".log").len(), 2);
+}
+
+#[test]
+fn headers_are_visited_from_an_offset_on() {
+    let (log, mut bases) = (mk_log(&MemDisk::new(), &[1, 1]), Vec::new());
+    log.headers_from(Offset(4), |header| bases.push(header.base_offset.0)).unwrap();
+    assert_eq!(bases, Vec::from_iter(4..12));
+}

@@ -1,0 +1,221 @@
+//! The parts of a cleaning: which segments become one, which emptied batches stay, and what an interrupted swap leaves.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch};
+use milena_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use milena_storage::{Call, CleanRules, Disk, LastBatch, Log, LogConfig, MemDisk, Opening, Placed};
+
+use crate::support::{
+    FOLDER, append, batches_of, clean, files, mk_config, mk_disk, mk_rules, open, overwrite, records_of,
+    segment_file,
+};
+
+fn open_with(disk: &MemDisk, config: LogConfig) -> Log {
+    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), config, Opening::default()).unwrap()
+}
+
+fn with_record(mut builder: BatchBuilder, key: &[u8], value: &[u8], timestamp: i64) -> RecordBatch {
+    builder.push(NewRecord {
+        timestamp: Timestamp(timestamp),
+        key: Some(key),
+        value: Some(value),
+        headers: &[],
+    });
+    builder.build()
+}
+
+fn keyed(key: i64, timestamp: i64) -> RecordBatch {
+    with_record(BatchBuilder::default(), &key.to_be_bytes(), b"v", timestamp)
+}
+
+fn of_producer(producer: i64, epoch: i16) -> BatchBuilder {
+    BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(epoch), 0).transactional()
+}
+
+fn marker(producer: i64, epoch: i16, kind: ControlRecordType) -> RecordBatch {
+    let mut builder = of_producer(producer, epoch);
+    builder.push_control(kind, Timestamp(1), &[0; 6]);
+    builder.build()
+}
+
+fn place(log: &Log, batch: &RecordBatch, offset: i64) {
+    log.append(&[Placed { batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) }], Timestamp(0))
+        .unwrap();
+}
+
+fn clean_all(log: &Log, rules: CleanRules) {
+    log.begin_segment(Timestamp(0)).unwrap();
+    assert_eq!(clean(log, Offset(0)..log.end_offset(), rules).unwrap(), log.end_offset());
+}
+
+fn segment_bases(log: &Log) -> Vec<i64> {
+    log.segments().iter().map(|segment| segment.base_offset.0).collect()
+}
+
+fn batch_bases(log: &Log) -> Vec<i64> {
+    batches_of(log).iter().map(|batch| batch.header().base_offset.0).collect()
+}
+
+#[test]
+fn segments_are_joined_within_the_limits_of_a_segment_and_its_indexes() {
+    // Each of the six segments has four batches, three offset entries, and one or three time entries.
+    let segment_bytes = 4 * keyed(0, 0).size_bytes() as u32;
+    let cases: [(u32, u32, i64, &[i64]); 6] = [
+        (3 * segment_bytes, 1 << 20, 0, &[0, 12, 24]),
+        (3 * segment_bytes - 1, 1 << 20, 0, &[0, 8, 16, 24]),
+        (1 << 20, 3 * 3 * 8, 0, &[0, 12, 24]),
+        (1 << 20, 3 * 3 * 8 - 1, 0, &[0, 8, 16, 24]),
+        (1 << 20, 3 * 3 * 12, 1, &[0, 12, 24]),
+        (1 << 20, 3 * 3 * 12 - 1, 1, &[0, 8, 16, 24]),
+    ];
+    for (joined_bytes, index_bytes_max, ms_per_batch, bases) in cases {
+        let config = LogConfig { segment_bytes, index_interval_bytes: 0, ..mk_config() };
+        let log = open_with(&MemDisk::new(), config);
+        (0..24).for_each(|key| assert!(append(&log, &keyed(key, key * ms_per_batch), 0).is_ok()));
+        log.set_config(LogConfig { segment_bytes: joined_bytes, index_bytes_max, ..config });
+        clean_all(&log, mk_rules(0));
+        assert_eq!(segment_bases(&log), bases, "{joined_bytes} {index_bytes_max}");
+    }
+}
+
+#[test]
+fn segments_are_joined_only_within_the_reach_of_relative_offsets() {
+    let reach = i64::from(i32::MAX);
+    for (last, segments) in [(reach + 9, 2), (reach + 10, 3)] {
+        let log = open(&MemDisk::new(), Opening { start_offset: Some(Offset(10)), ..Opening::default() });
+        place(&log, &keyed(1, 0), 10);
+        log.begin_segment(Timestamp(0)).unwrap();
+        place(&log, &keyed(2, 0), last);
+        clean_all(&log, mk_rules(0));
+        assert_eq!((log.segment_count(), batch_bases(&log)), (segments, vec![10, last]));
+    }
+}
+
+#[test]
+fn cleaning_counts_the_keys_of_committed_records_and_the_bytes_that_remain() {
+    let log = open(&MemDisk::new(), Opening::default());
+    let committed = with_record(of_producer(1, 0), b"a", b"v", 1);
+    for batch in [keyed(1, 0), committed, marker(1, 0, ControlRecordType::Commit), keyed(2, 0), keyed(1, 0)] {
+        append(&log, &batch, 0).unwrap();
+    }
+    log.begin_segment(Timestamp(0)).unwrap();
+    let mut cleaning = log.cleaning(Offset(0)..Offset(5), mk_rules(0), &mut |_| true).unwrap();
+    assert_eq!((cleaning.key_count(), cleaning.end_offset()), (3, Offset(5)));
+    let group = cleaning.next_group().unwrap();
+    let mut cleaned = log.begin_cleaned(&group).unwrap();
+    cleaning.fill(&group, &mut cleaned, &mut |_| true).unwrap();
+    assert_eq!(cleaned.sizes(), (log.size_bytes() - keyed(1, 0).size_bytes() as u64, log.size_bytes()));
+}
+
+#[test]
+fn aborted_record_does_not_replace_the_value_of_its_key() {
+    let log = open_with(&MemDisk::new(), LogConfig::default());
+    let aborted = with_record(of_producer(1, 0), &1_i64.to_be_bytes(), b"aborted", 1);
+    // The transaction spans several windows of loaded aborts, and its producer commits the next one.
+    let batches = [
+        (0, keyed(1, 0)),
+        (1, aborted.clone()),
+        (100_000, aborted),
+        (200_000, marker(1, 0, ControlRecordType::Abort)),
+        (200_001, with_record(of_producer(1, 0), b"b", b"v", 1)),
+        (200_002, marker(1, 0, ControlRecordType::Commit)),
+    ];
+    batches.iter().for_each(|(offset, batch)| place(&log, batch, *offset));
+    clean_all(&log, mk_rules(0));
+    assert_eq!(batch_bases(&log), [0, 200_000, 200_001, 200_002]);
+    assert!(batches_of(&log).iter().all(|batch| !batch.header().attributes.has_delete_horizon()));
+}
+
+#[test]
+fn emptied_marker_stays_only_as_the_last_batch_of_its_producer() {
+    let log = open_with(&MemDisk::new(), LogConfig::default());
+    let abort = |producer, epoch| marker(producer, epoch, ControlRecordType::Abort);
+    let data = with_record(of_producer(1, 1), b"a", b"v", 1);
+    for batch in [abort(1, 0), data, abort(1, 1), abort(2, 1), keyed(1, 0), keyed(1, 0)] {
+        append(&log, &batch, 0).unwrap();
+    }
+    let producers =
+        [(ProducerId(1), LastBatch::Marker(ProducerEpoch(1))), (ProducerId(-1), LastBatch::Data(Offset(4)))];
+    for now in [0, 0, 1_000_000] {
+        clean_all(&log, CleanRules { producers: producers.into(), ..mk_rules(now) });
+    }
+    assert_eq!((batch_bases(&log), records_of(&batches_of(&log)).len()), (vec![2, 5], 1));
+}
+
+#[test]
+fn large_cleaning_writes_in_pieces_and_keeps_the_modification_time() {
+    let disk = MemDisk::new();
+    let log = open_with(&disk, LogConfig::default());
+    for key in 0..5_u8 {
+        append(&log, &with_record(BatchBuilder::default(), &[key], &vec![key; 600_000], -1), 0).unwrap();
+    }
+    disk.open(&segment_file(0, "log"), milena_storage::Open::Existing)
+        .unwrap()
+        .set_modified(Timestamp(77))
+        .unwrap();
+    log.begin_segment(Timestamp(0)).unwrap();
+    let (before, mut written) = (batches_of(&log), Vec::new());
+    let mut cleaning = log.cleaning(Offset(0)..Offset(5), mk_rules(0), &mut |_| true).unwrap();
+    let group = cleaning.next_group().unwrap();
+    let mut cleaned = log.begin_cleaned(&group).unwrap();
+    let mut pace =
+        |_| (written.push(disk.read(&segment_file(0, "log.cleaned")).unwrap().len() / 600_000), true).1;
+    cleaning.fill(&group, &mut cleaned, &mut pace).unwrap();
+    assert!(log.swap(cleaned).unwrap());
+    assert_eq!(written, [0, 0, 2, 2, 4]);
+    assert_eq!(
+        (batches_of(&log), log.times_of(Offset(0)).unwrap().unwrap().largest),
+        (before, Timestamp(77))
+    );
+    let limits = milena_storage::ReadLimits { end_offset: Offset(5), bytes_max: 1, at_least_one: true };
+    for offset in 0..5 {
+        assert_eq!(log.read(Offset(offset), limits).unwrap().into_bytes().unwrap()[7], offset as u8);
+    }
+    assert_eq!(files(&disk, ".txnindex").len(), 0);
+}
+
+#[test]
+fn damage_is_reported_at_its_position() {
+    let disk = mk_disk(7);
+    let log = open(&disk, Opening::default());
+    overwrite(&disk, &segment_file(0, "log"), 390, b"?");
+    let error = clean(&log, Offset(0)..Offset(6), mk_rules(0)).unwrap_err();
+    assert!(matches!(error, milena_storage::StorageError::Corrupt { position: 300, .. }), "{error}");
+}
+
+#[test]
+fn cleaning_of_deleted_segments_is_discarded() {
+    let disk = mk_disk(20);
+    let log = open(&disk, Opening::default());
+    let mut cleaning = log.cleaning(Offset(0)..Offset(6), mk_rules(0), &mut |_| true).unwrap();
+    let group = cleaning.next_group().unwrap();
+    let mut cleaned = log.begin_cleaned(&group).unwrap();
+    cleaning.fill(&group, &mut cleaned, &mut |_| true).unwrap();
+    log.advance_start(Offset(6)).unwrap();
+    assert!(!log.swap(cleaned).unwrap());
+    assert_eq!((segment_bases(&log), files(&disk, ".cleaned").len()), (vec![6, 12, 18], 0));
+}
+
+#[test]
+fn start_completes_a_swap_unless_an_earlier_segment_was_still_being_cleaned() {
+    for (cleaned, is_completed) in [(0, false), (6, false), (12, true)] {
+        let disk = mk_disk(20);
+        let second = disk.read(&segment_file(6, "log")).unwrap();
+        overwrite(&disk, &segment_file(6, "log.swap"), 0, &second[500..]);
+        overwrite(&disk, &segment_file(cleaned, "index.cleaned"), 0, b"");
+        let log = open(&disk, Opening::default());
+        assert_eq!(batch_bases(&log).len(), if is_completed { 15 } else { 20 }, "{cleaned}");
+        assert_eq!(files(&disk, ".swap").len() + files(&disk, ".cleaned").len(), 0);
+    }
+}
+
+#[test]
+fn index_of_a_swap_replaces_no_file_that_cannot_be_opened() {
+    let disk = mk_disk(1);
+    overwrite(&disk, &segment_file(0, "index.swap"), 0, b"");
+    disk.refuse(Call::Open, Some(24));
+    assert!(Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default()).is_err());
+    assert_eq!(files(&disk, ".swap").len(), 1);
+}
