@@ -114,6 +114,6 @@ fn is_hangup_ignored() -> bool {
 async fn run(config: Config, http_listen: &HttpListen, linger: Duration) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let stop = async || signals.next().await;
-    let disk = ReservingDisk::new(&config.metadata_dir, crate::quorum::METADATA_FOLDER);
+    let disk = ReservingDisk::new(&config.metadata_dir, crate::quorum::may_use_reserve);
     crate::run(config, Arc::new(disk), Some(http_listen), linger, stop).await
 }

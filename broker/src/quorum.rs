@@ -9,6 +9,7 @@
 //! election, replay what is committed. A quorum of this node alone leads when the start returns; its first act is to write
 //! what a new cluster needs and to register its controller.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,7 +29,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Config;
 use crate::task;
 use format::LogDir;
-pub(crate) use format::{Directory, METADATA_FOLDER, random_id as random_directory_id};
+pub(crate) use format::{Directory, random_id as random_directory_id};
 use node::Node;
 pub(crate) use voters::is_alone;
 
@@ -168,6 +169,13 @@ pub(crate) fn format(
         return Ok(());
     }
     format::begin_with(&**disk, &dir, (levels, credentials), now)
+}
+
+/// Whether the process exits if it cannot write this file. It keeps running without a new snapshot of its own.
+pub(crate) fn may_use_reserve(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.parent().is_some_and(|parent| parent.ends_with(format::METADATA_FOLDER))
+        && (!name.ends_with(".part") || name.ends_with(download::EXTENSION))
 }
 
 /// The newest snapshot of the metadata that is on the disk: what it covers, and its file.

@@ -169,10 +169,9 @@ impl LogDir {
         self.has_power_loss.load(Ordering::Relaxed)
     }
 
-    /// Whether a log should have everything that the broker wrote to it. A power loss takes a replica out of the ISR and the
-    /// eligible leaders, so one that `is_electable` was recovered since.
-    pub(super) fn has_kept_writes(&self, is_electable: bool) -> bool {
-        self.last_whole_run().is_some() && (is_electable || !self.has_power_loss())
+    /// Whether a log should have everything that the broker wrote to it. `was_recovered` since the last power loss.
+    pub(super) fn has_kept_writes(&self, was_recovered: bool) -> bool {
+        self.last_whole_run().is_some() && (was_recovered || !self.has_power_loss())
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, folder: PathBuf) {

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use milena_core::config::broker::log;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
+use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use milena_protocol::Uuid;
 use milena_storage::dir::{self, DELETED_SUFFIX};
 use milena_storage::{PartitionKey, StorageError};
@@ -117,9 +118,9 @@ impl Inner {
             // These files tell a log that is gone from one that never existed. The periodic work repeats a failed write.
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
-        self.forget_power_losses();
         self.hosted.store(Arc::new(hosted));
         self.is_recovered.store(true, Ordering::Release);
+        self.forget_power_losses();
         let clean = self.dirs.all().iter().all(|dir| dir.last_end.is_some());
         progress.ended((started, clean), self.offline().len());
         Ok(())
@@ -220,7 +221,7 @@ impl Inner {
             dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
             dir.write_checkpoints(&*self.disk, &File::ALL)?;
             self.disk.rename(&folder, &target).with_context(|| format!("rename {}", folder.display()))?;
-            let has_kept_writes = dir.has_kept_writes(self.is_electable(image, &key));
+            let has_kept_writes = dir.has_kept_writes(self.was_recovered(image, &key));
             all.insert(key, (dir.clone(), Recovery { has_kept_writes, ..Recovery::default() }));
         }
         Ok(())
@@ -241,7 +242,8 @@ impl Inner {
         };
         let partition = image.partition(&key.topic, key.index);
         let assigned = partition.and_then(|partition| partition.directory(self.node_id));
-        let place = match [is_of_other_topic(&found[0])?, is_of_other_topic(&found[1])?] {
+        let are_of_other_topics = [is_of_other_topic(&found[0])?, is_of_other_topic(&found[1])?];
+        let place = match are_of_other_topics {
             [_, true] => Some(0),
             [true, false] => Some(1),
             [false, false] => found.iter().position(|(dir, _)| Some(dir.id) == assigned),
@@ -249,7 +251,13 @@ impl Inner {
         let folders = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
         let place = place.with_context(|| format!("the log of {key} is in {}, remove one", folders()))?;
         let other = &found[1 - place].0;
-        self.set_aside_unless_full(other, key, &other.folder.join(key.to_string()))?;
+        let folder = other.folder.join(key.to_string());
+        if are_of_other_topics[1 - place] {
+            self.set_aside_unless_full(other, key, &folder)?;
+        } else {
+            // A later start may not be able to tell the two apart.
+            self.set_aside(other, key, &folder)?;
+        }
         Ok(found[place].clone())
     }
 
@@ -277,7 +285,7 @@ impl Inner {
                 has_topic_id,
                 checks_whole_log: false,
                 rebuilds_aborted_index: self.rebuilds_aborted_indexes,
-                has_kept_writes: dir.has_kept_writes(self.is_electable(image, &key)),
+                has_kept_writes: dir.has_kept_writes(self.was_recovered(image, &key)),
             };
             (key, recovery)
         };
@@ -325,8 +333,10 @@ impl Inner {
         partition.is_some_and(|partition| partition.replicas.contains(&self.node_id))
     }
 
-    fn is_electable(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
-        image.partition(&key.topic, key.index).is_some_and(|partition| is_electable(self.node_id, partition))
+    /// With eligible leader replicas, a power loss takes a replica out of them and the ISR until it is recovered.
+    fn was_recovered(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
+        image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
+            && image.partition(&key.topic, key.index).is_some_and(|it| is_electable(self.node_id, it))
     }
 
     /// A full directory must open. The next start, or a new log of this name there, repeats the rename.

@@ -137,6 +137,10 @@ impl Inner {
 
     /// Forgets the power loss of each directory whose logs all serve again.
     pub(super) fn forget_power_losses(&self) {
+        if !self.is_recovered.load(Ordering::Acquire) {
+            // The start has not opened all logs yet.
+            return;
+        }
         let is_recovered = |dir: &&Arc<LogDir>| !self.offline().values().any(|it| Arc::ptr_eq(&it.dir, dir));
         for dir in self.dirs.online().filter(|dir| dir.has_power_loss()).filter(is_recovered) {
             self.dirs.forget_power_loss(&*self.disk, dir);

@@ -12,6 +12,9 @@ use super::log::MetadataLog;
 use super::snapshot;
 use super::snapshots::Written;
 
+/// The extension of a partial download. Both Milena and Apache Kafka remove a `.checkpoint.part` at their start.
+pub(super) const EXTENSION: &str = "fetched.checkpoint.part";
+
 /// The file that gathers the pieces.
 #[derive(Debug)]
 pub(super) struct Download {
@@ -30,7 +33,7 @@ impl Download {
     ) -> anyhow::Result<Option<Written>> {
         let path = log.snapshots.path(chunk.id);
         if chunk.position == 0 || current.as_ref().is_none_or(|download| download.id != chunk.id) {
-            let partial = path.with_added_extension("part");
+            let partial = path.with_extension(EXTENSION);
             let file = disk.open(&partial, Open::Create).context("make a snapshot's file")?;
             file.set_len(0)?;
             *current = Some(Self { id: chunk.id, partial, file });

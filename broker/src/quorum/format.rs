@@ -37,7 +37,7 @@ use super::{registration, snapshot, voters};
 use crate::config::{Config, FirstUser, InitialController};
 
 /// The folder of the metadata log.
-pub(crate) const METADATA_FOLDER: &str = "__cluster_metadata-0";
+pub(super) const METADATA_FOLDER: &str = "__cluster_metadata-0";
 /// The topic id that Kafka gives to the metadata log.
 const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 const BOOTSTRAP: &str = "bootstrap.checkpoint";

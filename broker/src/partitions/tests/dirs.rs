@@ -50,6 +50,17 @@ pub(super) async fn try_open_with(
     settings: &[&str],
     ids: [Option<Uuid>; 2],
 ) -> anyhow::Result<Partitions> {
+    let partitions = unrecovered(disk, image, settings, ids)?;
+    partitions.recover(image).await?;
+    Ok(partitions)
+}
+
+pub(super) fn unrecovered(
+    disk: &MemDisk,
+    image: &MetadataImage,
+    settings: &[&str],
+    ids: [Option<Uuid>; 2],
+) -> anyhow::Result<Partitions> {
     let settings: Vec<String> = settings.iter().map(|entry| (*entry).to_owned()).collect();
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
     config.log_dirs = FOLDERS.map(Into::into).to_vec();
@@ -59,9 +70,7 @@ pub(super) async fn try_open_with(
     let directories: Vec<_> = FOLDERS.into_iter().zip(ids).map(directory).collect();
     directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.folder))?;
     let disk = Arc::new(disk.clone());
-    let partitions = Partitions::open(&config, &directories, disk, live, StorageMetrics::default())?;
-    partitions.recover(image).await?;
-    Ok(partitions)
+    Partitions::open(&config, &directories, disk, live, StorageMetrics::default())
 }
 
 pub(super) fn of(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, ErrorCode> {

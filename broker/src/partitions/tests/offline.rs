@@ -1,9 +1,11 @@
 //! Replicas that are closed or incomplete: what they report, and when they serve again.
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
+use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
+use milena_protocol::messages::metadata_records::FeatureLevelRecord;
 use milena_storage::{Open, Run};
 
-use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with};
+use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with, unrecovered};
 use super::lost::{NOBODY, led, mk_written, reported};
 use super::*;
 
@@ -68,10 +70,26 @@ async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
     let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
     Run { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(FOLDERS[0]), true).unwrap();
-    for (leader, report) in [(NOBODY, vec![(0, INCOMPLETE)]), (2, vec![])] {
-        let partitions = open(&disk.crash(Survival::All), &led(&image, 0, leader, IDS[0]), &[]).await;
-        assert_eq!(reported(&partitions), report);
+    for (feature_level, leader, report) in
+        [(1, NOBODY, vec![(0, INCOMPLETE)]), (1, 2, vec![]), (0, NOBODY, vec![])]
+    {
+        let mut image = led(&image, 0, leader, IDS[0]);
+        let level = FeatureLevelRecord { name: ELIGIBLE_LEADER_REPLICAS_VERSION.into(), feature_level };
+        image.replay(image.next_offset(), &level.into()).unwrap();
+        assert_eq!(reported(&open(&disk.crash(Survival::All), &image, &[]).await), report);
     }
+}
+
+#[tokio::test]
+async fn power_loss_is_remembered_until_the_start_has_opened_every_log() {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    open(&disk, &image, &[]).await.mark_run(Run { broker_epoch: 7, registers_as: None }).await;
+    let partitions = unrecovered(&disk.crash(Survival::None), &image, &[], IDS.map(Some)).unwrap();
+    partitions.dirs()[1].health.fail("a test");
+    partitions.give_up(&partitions.dirs()[1].clone());
+    assert!(partitions.dirs()[0].has_power_loss());
+    partitions.recover(&image).await.unwrap();
+    assert!(!partitions.dirs()[0].has_power_loss());
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -21,18 +22,18 @@ const VOLUME_DIVISOR: u64 = 64;
 /// The space that is released at once. It is less than a full log directory needs to accept appends again.
 const STEP_BYTES: u64 = 64 << 10;
 
-/// The real file system, with reserved space for the files of one log.
+/// The real file system, with reserved space for some files.
 #[derive(Debug)]
 pub struct ReservingDisk {
-    log_folder: PathBuf,
+    may_use_reserve: fn(&Path) -> bool,
     reserve: Arc<Reserve>,
 }
 
 impl ReservingDisk {
-    /// Reserves space in `log_dir` for its subdirectory `log_name`, from the first write to that log on.
-    pub fn new(log_dir: &Path, log_name: &str) -> Self {
+    /// Reserves space in `log_dir` for the files that `may_use_reserve`, from the first write to one of them on.
+    pub fn new(log_dir: &Path, may_use_reserve: fn(&Path) -> bool) -> Self {
         let reserve = Reserve { path: log_dir.join(RESERVE_FILE), is_complete: Mutex::new(false) };
-        Self { log_folder: log_dir.join(log_name), reserve: Arc::new(reserve) }
+        Self { may_use_reserve, reserve: Arc::new(reserve) }
     }
 }
 
@@ -67,7 +68,9 @@ impl Reserve {
         let volume = rustix::fs::fstatvfs(&file)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         let full_size = (bytes(volume.f_blocks) / VOLUME_DIVISOR).min(RESERVE_BYTES_MAX);
-        let held = file.metadata()?.len();
+        // A copy of the file can be sparse.
+        let metadata = file.metadata()?;
+        let held = metadata.len().min(metadata.blocks() * 512);
         let size = full_size.min(held.saturating_add(bytes(volume.f_bavail).saturating_sub(STEP_BYTES)));
         if size > held {
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
@@ -101,9 +104,7 @@ fn is_full(error: &io::Error) -> bool {
 
 impl Disk for ReservingDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
-        // Snapshots are large, and the broker keeps running without a new one.
-        let is_snapshot = path.extension().is_some_and(|extension| extension == "part");
-        if !path.starts_with(&self.log_folder) || is_snapshot {
+        if !(self.may_use_reserve)(path) {
             return FsDisk.open(path, open);
         }
         let file = match open {
@@ -114,7 +115,7 @@ impl Disk for ReservingDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if to.starts_with(&self.log_folder) {
+        if (self.may_use_reserve)(to) {
             return self.reserve.provide_for(|| FsDisk.rename(from, to));
         }
         FsDisk.rename(from, to)
@@ -195,5 +196,19 @@ impl DiskFile for ReservingFile {
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
         self.file.slice(position, length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sparse_copy_of_the_reserve_is_allocated_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let reserve = File::create(dir.path().join(RESERVE_FILE)).unwrap();
+        reserve.set_len(RESERVE_BYTES_MAX).unwrap();
+        ReservingDisk::new(dir.path(), |_| true).open(&dir.path().join("log"), Open::Create).unwrap();
+        assert!(reserve.metadata().unwrap().blocks() * 512 >= STEP_BYTES);
     }
 }

@@ -5,9 +5,9 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use milena_protocol::records::{BATCH_HEADER_BYTES, BatchError};
+use milena_protocol::records::BatchError;
 
-use super::Log;
+use super::{Log, LogConfig};
 use crate::disk::{Disk, Open, remove_if_there};
 use crate::error::{Context, StorageError};
 use crate::segment::Segment;
@@ -15,6 +15,8 @@ use crate::segment::scan::{BatchCheck, find_whole_batch};
 
 /// An empty file in the directory of a log.
 pub(super) const LOSS_MARKER: &str = ".milena_lost_batches";
+/// A batch that ends with this many zeros in a preallocated file counts as partly written.
+const UNWRITTEN_BYTES_MIN: usize = 8;
 
 impl Log {
     /// Whether this recovery, or an earlier one, found damage that no partial write explains. Only a recovery with
@@ -46,18 +48,19 @@ pub(super) fn create_marker(disk: &dyn Disk, folder: &Path, name: &str) -> Resul
 
 /// Whether the bytes after the end of `segment` are the beginning of one batch, followed by the end of the file or by the
 /// zeros of a preallocated one.
-pub(super) fn ends_with_partial_write(segment: &Segment) -> Result<bool, StorageError> {
-    let position = segment.end().position;
-    let mut check = BatchCheck::new(segment, position);
+pub(super) fn ends_with_partial_write(segment: &Segment, config: LogConfig) -> Result<bool, StorageError> {
+    let (position, size) = (u64::from(segment.end().position), segment.file_size()?);
+    let mut check = BatchCheck::new(segment, segment.end().position);
     check.next().transpose()?;
-    let is_short = matches!(check.damage(), Some(BatchError::Truncated { .. }));
-    Ok((is_short || ends_with_zeros(segment)?) && find_whole_batch(segment, position.into())?.is_none())
-}
-
-fn ends_with_zeros(segment: &Segment) -> Result<bool, StorageError> {
-    let mut last = [0; BATCH_HEADER_BYTES];
-    let from =
-        segment.file_size()?.saturating_sub(BATCH_HEADER_BYTES as u64).max(segment.end().position.into());
-    segment.read_at(&mut last, from)?;
-    Ok(last == [0; BATCH_HEADER_BYTES])
+    let is_partial = if matches!(check.damage(), Some(BatchError::Truncated { .. })) {
+        // With a correct CRC up to the end of the file, only the length is damaged.
+        check.check_in_pieces(size - position)?.is_some()
+    } else {
+        // The topic may have been changed since the segment was created.
+        let is_preallocated = config.preallocate || size == u64::from(config.segment_bytes);
+        let mut last = [0; UNWRITTEN_BYTES_MIN];
+        segment.read_at(&mut last, position + check.claimed_bytes() - UNWRITTEN_BYTES_MIN as u64)?;
+        is_preallocated && last == [0; UNWRITTEN_BYTES_MIN]
+    };
+    Ok(is_partial && find_whole_batch(segment, position)?.is_none())
 }

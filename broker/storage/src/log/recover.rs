@@ -300,7 +300,9 @@ impl<'a> Recovery<'a> {
         let position = u64::from(segment.end().position);
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
-        if self.opening.has_kept_writes && !(later.is_empty() && ends_with_partial_write(segment)?) {
+        if self.opening.has_kept_writes
+            && !(later.is_empty() && ends_with_partial_write(segment, self.config)?)
+        {
             create_marker(self.disk, self.folder, LOSS_MARKER)?;
             self.has_lost_batches = true;
         }

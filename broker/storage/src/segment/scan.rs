@@ -115,13 +115,19 @@ impl<'a> BatchCheck<'a> {
             self.chunk.advance(header.size_bytes());
             return Ok(Checked { position: self.position, header, batch: None });
         }
-        let batch = RecordBatch::take(&mut self.chunk)?;
+        let batch = RecordBatch::take(&mut self.chunk.clone())?;
         batch.check_crc()?;
+        self.chunk.advance(batch.size_bytes());
         Ok(Checked { position: self.position, header: *batch.header(), batch: Some(batch) })
     }
 
-    /// Checks the CRC of a large batch before its length reserves any memory.
-    fn check_in_pieces(&self, size: u64) -> Result<Option<BatchError>, StorageError> {
+    /// The size that the next batch claims, or that of a header if it has no valid one.
+    pub(crate) fn claimed_bytes(&self) -> u64 {
+        parse_header(&self.chunk).map_or(BATCH_HEADER_BYTES, |header| header.size_bytes()) as u64
+    }
+
+    /// Checks the CRC of the next batch as if it had `size` bytes, without reserving memory for them.
+    pub(crate) fn check_in_pieces(&self, size: u64) -> Result<Option<BatchError>, StorageError> {
         let stored = match parse_header(&self.chunk) {
             Ok(header) => header.crc,
             Err(damage) => return Ok(Some(damage)),
@@ -196,6 +202,7 @@ impl Iterator for BatchCheck<'_> {
 /// the position that it could not check.
 pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u64>, StorageError> {
     let size = segment.file_size()?;
+    let mut first_end = from;
     let mut budget = size + SEARCH_EXTRA_BYTES_MAX;
     let offsets = segment.end().offset..=segment.base_offset + i64::from(u32::MAX);
     for start in (from..size).step_by(CHECK_BYTES) {
@@ -216,9 +223,13 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
             let bytes = u64::from(batch_size(&header));
             // No CRC covers the base offset, which can be the damage of the first batch.
             let can_follow = position == from || offsets.contains(&header.base_offset);
-            // Binary data often looks like the header of a legacy entry. Kafka limited those to 1 MB by default.
-            let is_likely = !legacy::is_legacy(&chunk[at..read]) || bytes <= CHECK_BYTES as u64;
-            if !can_follow || !is_likely || position + bytes > size {
+            let is_legacy = legacy::is_legacy(&chunk[at..read]);
+            if position == from && !is_legacy {
+                first_end = from + bytes;
+            }
+            // Binary records often look like legacy headers. Kafka limited such entries to 1 MB by default.
+            let is_unlikely = is_legacy && (position < first_end || bytes > CHECK_BYTES as u64);
+            if !can_follow || is_unlikely || position + bytes > size {
                 continue;
             }
             budget = budget.saturating_sub(bytes);

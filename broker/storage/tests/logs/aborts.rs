@@ -338,3 +338,17 @@ fn entry_whose_marker_is_not_after_its_first_record_is_damage() {
     let error = log.aborted_transactions(Offset(0), Offset(8)).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { position: 68, .. }), "{error}");
 }
+
+#[test]
+fn recovery_keeps_only_entries_that_ascend_below_the_recovery_point() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    let (aborted, path) = (transact(&log, 2), segment_file(0, "txnindex"));
+    let whole = disk.read(&path).unwrap();
+    overwrite(&disk, &path, 2 * ENTRY_BYTES, &whole[34..]);
+    // The second marker has the offset 3.
+    for recovery_point in [3, 4] {
+        let opening = Opening { recovery_point: Some(Offset(recovery_point)), ..Opening::default() };
+        assert_eq!(all(&mk_large_log(&disk.crash(Survival::All), opening)), aborted, "{recovery_point}");
+    }
+}

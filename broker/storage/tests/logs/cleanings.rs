@@ -111,7 +111,8 @@ fn cleaning_counts_the_keys_of_committed_records_and_the_bytes_that_remain() {
 
 #[test]
 fn aborted_record_does_not_replace_the_value_of_its_key() {
-    let log = open_with(&MemDisk::new(), LogConfig::default());
+    let disk = MemDisk::new();
+    let log = open_with(&disk, LogConfig::default());
     let aborted = with_record(of_producer(1, 0), &1_i64.to_be_bytes(), b"aborted", 1);
     // The transaction spans several windows of loaded aborts, and its producer commits the next one.
     let batches = [
@@ -126,6 +127,9 @@ fn aborted_record_does_not_replace_the_value_of_its_key() {
     clean_all(&log, mk_rules(0));
     assert_eq!(batch_bases(&log), [0, 200_000, 200_001, 200_002]);
     assert!(batches_of(&log).iter().all(|batch| !batch.header().attributes.has_delete_horizon()));
+    overwrite(&disk, &segment_file(0, "txnindex"), 0, b"?");
+    let error = log.aborted_transactions(Offset(0), Offset(2)).unwrap_err().to_string();
+    assert!(error.contains(".txnindex") && !error.contains(".cleaned"), "{error}");
 }
 
 #[test]

@@ -36,11 +36,15 @@ fn open_large(disk: &MemDisk) -> Log {
 #[test]
 fn only_a_partial_last_batch_is_no_loss() {
     type Damage = fn(&MemDisk);
-    let cases: [(&str, Damage, bool); 8] = [
+    let cases: [(&str, Damage, bool); 12] = [
         ("partial header", |disk| resize(disk, 205), false),
         ("partial records", |disk| resize(disk, 290), false),
         ("partial write to a preallocated file", |disk| [290, 600].map(|it| resize(disk, it))[0], false),
         ("changed byte in the last batch", |disk| change(disk, 290, b"?"), true),
+        ("length of the last batch", |disk| change(disk, 209, b"?"), true),
+        ("zeros in place of the last batch", |disk| change(disk, 200, &[0; 100]), true),
+        ("zeros of a preallocated file", |disk| resize(disk, 600), false),
+        ("changed byte in a preallocated file", |disk| (resize(disk, 600), change(disk, 280, b"?")).0, true),
         ("changed magic of the last batch", |disk| change(disk, 216, b"?"), true),
         ("changed base offset of the last batch", |disk| change(disk, 200, b"?"), true),
         ("length that reaches beyond later batches", |disk| change(disk, 109, b"?"), true),
@@ -98,4 +102,13 @@ fn records_that_look_like_headers_do_not_make_recovery_read_without_a_limit() {
     let disk = disk.crash(Survival::All);
     assert_eq!(open_large(&disk).end_offset(), Offset(0));
     assert!(disk.bytes_read() < 400 * MIB, "{} bytes", disk.bytes_read());
+}
+
+#[test]
+fn partial_write_of_binary_records_is_no_loss() {
+    let legacy_header = [&5_i64.to_be_bytes()[..], &100_000_i32.to_be_bytes(), &[0; 14]].concat();
+    let disk = MemDisk::new();
+    append(&open_large(&disk), &mk_batch(&legacy_header.repeat(12_000)), 0).unwrap();
+    resize(&disk, 300_000);
+    assert!(!open_large(&disk).has_lost_batches());
 }
