@@ -104,9 +104,11 @@ SIM := cargo run --quiet --release --locked --manifest-path tests/sim/Cargo.toml
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
 
+# By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
+KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
-	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) \
+	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
 		cargo test --release --locked -p milena-broker --lib partitions::tests::model
 
 .PHONY: mutants

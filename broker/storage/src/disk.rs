@@ -14,6 +14,7 @@ mod crash;
 mod fs;
 mod lazy;
 mod memory;
+mod name;
 mod reserve;
 mod volume;
 

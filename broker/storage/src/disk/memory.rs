@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use milena_protocol::{Records, Timestamp};
 
+use super::name::Name;
 use super::{DirEntry, Disk, DiskFile, Open};
 
 /// Between the number of a file and that of its copy.
@@ -53,7 +54,7 @@ pub struct MemDisk(pub(super) Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// `None` is a folder.
-    pub(super) names: BTreeMap<PathBuf, Option<Arc<Mutex<Contents>>>>,
+    pub(super) names: BTreeMap<Name, Option<Arc<Mutex<Contents>>>>,
     /// How often the machine lost what was not synced.
     boots: u64,
     /// How often each folder got a volume.
@@ -249,19 +250,19 @@ impl Disk for MemDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = lock(&self.0);
         state.allow(Call::Open)?;
-        let contents = match (state.names.get(path), open) {
+        let contents = match (state.names.get(&Name::new(path)), open) {
             (Some(Some(contents)), _) => contents.clone(),
             (Some(None), _) => return Err(io::ErrorKind::IsADirectory.into()),
             (None, Open::Existing | Open::Listed) => return Err(io::ErrorKind::NotFound.into()),
             (None, Open::Create) => {
-                if path.parent().is_some_and(|parent| !state.names.contains_key(parent)) {
+                if path.parent().is_some_and(|parent| !state.names.contains_key(&Name::new(parent))) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 state.change(Call::Open)?;
                 let contents = Contents { number: state.files_made, ..Contents::default() };
                 state.files_made += 1;
                 let contents = Arc::new(Mutex::new(contents));
-                state.names.insert(path.to_owned(), Some(contents.clone()));
+                state.names.insert(Name::new(path), Some(contents.clone()));
                 contents
             }
         };
@@ -276,7 +277,7 @@ impl Disk for MemDisk {
 
     fn file_id(&self, path: &Path) -> Option<String> {
         let state = lock(&self.0);
-        let contents = state.names.get(path)?.as_ref()?;
+        let contents = state.names.get(&Name::new(path))?.as_ref()?;
         Some(lock(contents).number.to_string())
     }
 
@@ -287,64 +288,62 @@ impl Disk for MemDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = lock(&self.0);
-        if matches!(state.names.get(path), Some(None)) {
+        if matches!(state.names.get(&Name::new(path)), Some(None)) {
             return Ok(());
         }
         state.change(Call::Write)?;
         for folder in path.ancestors() {
-            state.names.entry(folder.to_owned()).or_insert(None);
+            state.names.entry(Name::new(folder)).or_insert(None);
         }
         Ok(())
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let state = lock(&self.0);
-        if !matches!(state.names.get(path), Some(None)) {
+        if !matches!(state.names.get(&Name::new(path)), Some(None)) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let below = state.names.range(path.to_owned()..).take_while(|(name, _)| name.starts_with(path));
-        let inside = below.filter(|(name, _)| name.parent() == Some(path));
-        Ok(inside
+        let folder = Name::new(path);
+        let below = state.names.range(&folder..).take_while(|(name, _)| name.starts_with(&folder));
+        Ok(below
             .filter_map(|(name, file)| {
+                let name = name.child_of(&folder)?.to_owned();
                 let size_bytes = file.as_ref().map_or(0, |file| lock(file).current.len() as u64);
-                let name = name.file_name()?.to_str()?.to_owned();
                 Some(DirEntry { name, is_dir: file.is_none(), size_bytes })
             })
             .collect())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = lock(&self.0);
-        if !state.names.contains_key(from) {
+        let (from, to, mut state) = (Name::new(from), Name::new(to), lock(&self.0));
+        if !state.names.contains_key(&from) {
             return Err(io::ErrorKind::NotFound.into());
         }
         state.change(Call::Rename)?;
-        let moved: Vec<PathBuf> = state.names.keys().filter(|name| name.starts_with(from)).cloned().collect();
+        let names = state.names.range(&from..).map(|(name, _)| name);
+        let moved: Vec<Name> = names.take_while(|name| name.starts_with(&from)).cloned().collect();
         for name in moved {
             let file = state.names.remove(&name).flatten();
-            let target = match name.strip_prefix(from) {
-                Ok(rest) if !rest.as_os_str().is_empty() => to.join(rest),
-                _ => to.to_owned(),
-            };
-            state.names.insert(target, file);
+            state.names.insert(name.moved(&from, &to), file);
         }
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = lock(&self.0);
-        if !matches!(state.names.get(path), Some(Some(_))) {
+        if !matches!(state.names.get(&Name::new(path)), Some(Some(_))) {
             return Err(io::ErrorKind::NotFound.into());
         }
         state.change(Call::Remove)?;
-        state.names.remove(path);
+        state.names.remove(&Name::new(path));
         Ok(())
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = lock(&self.0);
         state.change(Call::Remove)?;
-        state.names.retain(|name, _| !name.starts_with(path));
+        let folder = Name::new(path);
+        state.names.retain(|name, _| !name.starts_with(&folder));
         Ok(())
     }
 

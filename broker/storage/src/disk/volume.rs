@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use super::MemDisk;
 use super::memory::{Contents, lock};
+use super::name::Name;
 
 /// Everything below a folder, by names within it.
 #[derive(Debug, Clone)]
@@ -14,23 +15,22 @@ pub struct Volume(BTreeMap<PathBuf, Option<Contents>>);
 impl MemDisk {
     /// What is below `folder` now.
     pub fn volume(&self, folder: &Path) -> Volume {
-        let state = lock(&self.0);
-        let inside = state.names.iter().filter_map(|(path, file)| {
-            let name = path.strip_prefix(folder).ok().filter(|name| !name.as_os_str().is_empty())?;
-            Some((name.to_owned(), file.as_ref().map(|file| lock(file).clone())))
+        let (state, folder) = (lock(&self.0), Name::new(folder));
+        let inside = state.names.iter().filter_map(|(name, file)| {
+            Some((name.below(&folder)?, file.as_ref().map(|file| lock(file).clone())))
         });
         Volume(inside.collect())
     }
 
     /// Puts `volume` in place of everything below `folder`; nothing where there is none.
     pub fn mount(&self, folder: &Path, volume: Option<&Volume>) {
-        let mut state = lock(&self.0);
-        state.names.retain(|path, _| !path.starts_with(folder));
-        state.names.insert(folder.to_owned(), None);
+        let (mut state, root) = (lock(&self.0), Name::new(folder));
+        state.names.retain(|name, _| !name.starts_with(&root));
+        state.names.insert(root, None);
         *state.mounts.entry(folder.to_owned()).or_default() += 1;
         for (name, file) in volume.iter().flat_map(|volume| &volume.0) {
             let file = file.clone().map(|file| Arc::new(Mutex::new(file)));
-            state.names.insert(folder.join(name), file);
+            state.names.insert(Name::new(&folder.join(name)), file);
         }
     }
 }
