@@ -66,16 +66,16 @@ impl LogToOpen<'_> {
         let checkpoints = self.dir.checkpoints();
         let recovery_point =
             checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
-        // This broker leaves gaps between segments only below the recovery point. Apache Kafka leaves them in any compacted
-        // log, and only a power loss can take the end of a segment.
+        // This broker leaves gaps between segments only below the recovery point or the cleaner's offset. Apache Kafka leaves
+        // them in any compacted log, and only a power loss can take the end of a segment.
         let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
-            || checkpoints.offset(File::CleanerOffsets, key) > recovery_point
             || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
         Opening {
             clean: recovery.is_clean,
             recovery_point,
             start_offset: checkpoints.offset(File::StartOffsets, key),
             may_have_gaps,
+            cleaned_to: checkpoints.offset(File::CleanerOffsets, key),
             size_bytes: recovery.size_bytes,
             rebuilds_aborted_index: recovery.rebuilds_aborted_index,
             has_kept_writes: recovery.has_kept_writes,

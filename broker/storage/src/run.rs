@@ -22,10 +22,12 @@ use std::path::Path;
 use milena_protocol::Uuid;
 
 use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, PARTIAL_SHUTDOWN, read_optional};
-use crate::disk::{Disk, Open, remove_if_there};
-use crate::error::StorageError;
+use crate::disk::{Disk, Open};
+use crate::error::{Context, StorageError};
 
 const RUN: &str = ".milena_run";
+/// The name of a revoked mark. It means nothing beside a newer one.
+const REVOKED: &str = ".milena_run.revoked";
 const POWER_LOSS: &str = "power-loss";
 /// Spaces pad the mark to this size, so that the next one fits in its place and in one sector.
 const MARK_BYTES: usize = 256;
@@ -113,16 +115,26 @@ impl Run {
         overwrite().or_else(|_| disk.replace(&path, line.as_bytes(), true))
     }
 
-    /// Empties the mark, because something that was written may be missing. The next start treats that as a power loss.
+    /// Makes the mark invalid, because something that was written may be missing. The next start treats that as a power loss.
     ///
     /// # Errors
     /// Disk errors.
     pub fn revoke(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
         let path = folder.join(RUN);
-        // A removal needs neither a file descriptor nor space.
-        disk.open(&path, Open::Existing)
-            .and_then(|file| file.set_len(0))
-            .or_else(|_| remove_if_there(disk, &path))
+        // A rename needs no file descriptor, and a truncation needs no space.
+        let empty = |_| disk.open(&path, Open::Existing)?.set_len(0);
+        match disk.rename(&path, &folder.join(REVOKED)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            renamed => renamed.or_else(empty).context("revoke", &path),
+        }
+    }
+}
+
+/// The contents of the mark. A revoked one has none.
+fn read_contents(disk: &dyn Disk, folder: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+    match read_optional(disk, &folder.join(RUN))? {
+        None => Ok(read_optional(disk, &folder.join(REVOKED))?.map(|_| Vec::new())),
+        contents => Ok(contents),
     }
 }
 
@@ -131,7 +143,7 @@ impl Run {
 /// # Errors
 /// Disk errors.
 pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
-    let Some(contents) = read_optional(disk, &folder.join(RUN))? else { return Ok(false) };
+    let Some(contents) = read_contents(disk, folder)? else { return Ok(false) };
     let has_ended = |mark: Mark<'_>| {
         !mark.is_in_copy(disk, folder) && disk.boot_id().is_some_and(|present| present != mark.boot_id)
     };
@@ -144,7 +156,7 @@ pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> Result<bool, Storage
 /// # Errors
 /// Disk errors.
 pub fn has_earlier_power_loss(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
-    let contents = read_optional(disk, &folder.join(RUN))?;
+    let contents = read_contents(disk, folder)?;
     Ok(contents.is_some_and(|contents| Mark::parse(&contents).is_none_or(|mark| mark.has_power_loss)))
 }
 

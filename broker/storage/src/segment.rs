@@ -207,7 +207,18 @@ impl Segment {
         self.aborted.sync()
     }
 
-    /// Reads the batch at `position`, which has this header, and checks its CRC.
+    /// [`Segment::read_batch`], and checks its CRC.
+    pub(crate) fn read_checked_batch(
+        &self,
+        position: u32,
+        header: &BatchHeader,
+    ) -> Result<RecordBatch, StorageError> {
+        let batch = self.read_batch(position, header)?;
+        batch.check_crc().map_err(|error| StorageError::corrupt(&self.path, position.into(), error))?;
+        Ok(batch)
+    }
+
+    /// Reads the batch at `position`, which has this header.
     pub(crate) fn read_batch(
         &self,
         position: u32,
@@ -221,8 +232,7 @@ impl Segment {
         let mut buffer = vec![0; header.size_bytes()];
         let read = self.read_at(&mut buffer, position.into())?;
         buffer.truncate(read);
-        let batch = RecordBatch::take(&mut buffer.into()).and_then(|batch| batch.check_crc().map(|()| batch));
-        batch.map_err(|error| corrupt(&error))
+        RecordBatch::take(&mut buffer.into()).map_err(|error| corrupt(&error))
     }
 
     pub(crate) fn set_modified(&self, at: Timestamp) -> Result<(), StorageError> {

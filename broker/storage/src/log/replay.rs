@@ -84,7 +84,8 @@ impl Log {
         let mut open = OpenTransactions::from_snapshot(&entries);
         producers.restore(entries);
         self.each_header(from, |segment, position, header| {
-            let batch = ends_transaction(header).then(|| segment.read_batch(position, header)).transpose()?;
+            let batch =
+                ends_transaction(header).then(|| segment.read_checked_batch(position, header)).transpose()?;
             let marker = batch.as_ref().and_then(Marker::from_batch);
             producers.apply(header, marker);
             open.apply(header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))

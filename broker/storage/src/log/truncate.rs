@@ -37,14 +37,15 @@ impl Log {
         if offset >= self.end_offset() {
             return Ok(false);
         }
-        if offset <= self.first_base_offset() {
+        if offset < self.first_base_offset() {
             return self.truncate_fully(offset).map(|()| true);
         }
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
         let segments = self.segments.load_full();
+        // The first segment stays even without batches: after a crash only its name tells where the log ends.
         let (kept, removed) =
-            segments.split_at(segments.partition_point(|segment| segment.base_offset < offset));
+            segments.split_at(segments.partition_point(|segment| segment.base_offset < offset).max(1));
         let last = &kept[kept.len() - 1];
         let end = self.close_unless_transient(|| last.end_before(offset))?;
         self.or_close(|| {

@@ -352,3 +352,30 @@ fn recovery_keeps_only_entries_that_ascend_below_the_recovery_point() {
         assert_eq!(all(&mk_large_log(&disk.crash(Survival::All), opening)), aborted, "{recovery_point}");
     }
 }
+
+#[test]
+fn shortened_index_is_reported_with_the_position_of_the_read() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, Opening::default());
+    transact(&log, 300);
+    disk.open(&segment_file(0, "txnindex"), Open::Existing).unwrap().set_len(199 * ENTRY_BYTES).unwrap();
+    let error = log.aborted_transactions(Offset(0), Offset(1)).unwrap_err();
+    let StorageError::Corrupt { position, reason, .. } = error else { panic!("{error}") };
+    assert_eq!((position, &*reason), (80 * ENTRY_BYTES, "entries are missing"));
+}
+
+#[test]
+fn read_after_a_start_looks_for_aborts_only_if_there_are_any() {
+    let limits = ReadLimits { end_offset: Offset(2), bytes_max: 1, at_least_one: true };
+    for (kind, aborts) in [(ControlRecordType::Abort, 1), (ControlRecordType::Commit, 0)] {
+        let disk = MemDisk::new();
+        let log = mk_large_log(&disk, Opening::default());
+        [data(1), marker(1, kind)].iter().for_each(|batch| assert!(append(&log, batch, 0).is_ok()));
+        let log = mk_large_log(&disk, stop(&log));
+        let start = disk.bytes_read();
+        log.read(Offset(0), limits).unwrap();
+        let between = disk.bytes_read();
+        assert_eq!(log.read_committed(Offset(0), limits).unwrap().1.len(), aborts);
+        assert_eq!(disk.bytes_read() - between > between - start, aborts > 0);
+    }
+}

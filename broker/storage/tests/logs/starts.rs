@@ -157,10 +157,16 @@ fn full_disk_postpones_the_indexes_of_a_recovery_and_a_broken_one_fails_it() {
 #[test]
 fn gap_is_damage_unless_it_is_durable_or_allowed() {
     let strict = Opening { one_unsynced_batch: true, ..after_crash(16) };
+    let cleaned_to = |offset| Opening { cleaned_to: Some(Offset(offset)), ..after_crash(0) };
     let with_gaps = Opening { may_have_gaps: true, ..after_crash(0) };
-    for (opening, end) in
-        [(after_crash(0), Some(5)), (after_crash(16), Some(16)), (with_gaps, Some(16)), (strict, None)]
-    {
+    for (opening, end) in [
+        (after_crash(0), Some(5)),
+        (after_crash(16), Some(16)),
+        (with_gaps, Some(16)),
+        (cleaned_to(0), Some(5)),
+        (cleaned_to(1), Some(16)),
+        (strict, None),
+    ] {
         let (disk, _) = mk_stopped();
         resize(&disk, 0, "log", 500);
         resize(&disk, 0, "timeindex", 0);

@@ -51,6 +51,8 @@ pub(super) struct Expected {
     pub(super) durable_end: i64,
     /// The high watermark at the last cleaning. No leader truncates below it.
     pub(super) cleaned_end: i64,
+    /// A marker that a cleaning relied on was lost, so its transaction is open again.
+    pub(super) has_lost_cleaned_marker: bool,
     /// The producer state may have been rebuilt from the remaining batches alone.
     pub(super) has_rebuilt_producers: bool,
     pub(super) next_value: u32,
@@ -113,6 +115,8 @@ impl Expected {
     pub(super) fn end_at(&mut self, end: i64, allowed: RangeInclusive<i64>) {
         assert!(allowed.contains(&end), "the log ends at {end}, not in {allowed:?}");
         self.has_rebuilt_producers |= end < self.end();
+        let mut lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
+        self.has_lost_cleaned_marker |= lost.any(|batch| matches!(batch.kind, Kind::Marker { .. }));
         self.batches.retain(|batch| batch.end() <= end);
         assert_eq!(self.end(), end, "the log ends after a batch");
         for offset in [&mut self.start_min, &mut self.start_max, &mut self.durable_end, &mut self.cleaned_end]

@@ -95,7 +95,8 @@ impl Consumed {
         }
         assert_eq!(unexplained, BTreeMap::new(), "{isolation:?} returns records that are not in the log");
         // A restart can set the high watermark back below the records that replaced others.
-        if isolation == Isolation::Committed && high_watermark >= expected.cleaned_end {
+        let sees_replacements = high_watermark >= expected.cleaned_end && !expected.has_lost_cleaned_marker;
+        if isolation == Isolation::Committed && sees_replacements {
             table.retain(|_, value| value.is_some());
             expected_table.retain(|_, value| value.is_some());
             assert_eq!(table, expected_table, "the last value of each key");

@@ -198,3 +198,28 @@ fn log_survives_a_move_whose_copy_is_lost_while_its_directory_fails() {
     let case = case(DELETED, [produce(&[Kind::Plain]), Move, Move, Move, Flush, POWER_LOSS, POWER_LOSS]);
     at_every_call(&case, 6, |call| Disturbance::Fail { call, errno: Errno::IO });
 }
+
+#[test]
+fn start_without_descriptors_does_not_forget_a_power_loss() {
+    let keys = (0..6).map(|key| NewBatch { kind: Kind::Plain, records: vec![(key, false)], is_old: false });
+    for seed in 1..4 {
+        let case = case(COMPACTED, [Produce(keys.clone().collect()), restart(Stop::PowerLoss(seed))]);
+        at_every_call(&case, 1, |call| Disturbance::FailFrom { call, errno: Errno::MFILE });
+    }
+}
+
+#[test]
+fn interrupted_truncation_to_the_log_start_keeps_the_log_end() {
+    let topic = Topic { segment_bytes: 250, retention_bytes: Some(1), ..DELETED };
+    let case = case(topic, [produce(&[Kind::Plain; 4]), Retention, Truncate(1)]);
+    at_every_call(&case, 2, |call| Disturbance::Crash { call, stop: Stop::Kill });
+}
+
+#[test]
+fn power_loss_leaves_no_hole_after_the_cleaned_part_of_a_log() {
+    let keys = (0..12).map(|key| NewBatch { kind: Kind::Plain, records: vec![(key, false)], is_old: false });
+    for seed in 0..20 {
+        let (first, later) = (produce(&[Kind::Plain; 4]), Produce(keys.clone().collect()));
+        run(&case(COMPACTED, [first, Compact, later, restart(Stop::PowerLoss(seed))]));
+    }
+}

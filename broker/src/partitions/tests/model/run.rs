@@ -110,6 +110,10 @@ impl Run {
             has_restarted || self.has_failed.get() || self.is_open(),
             "the log is closed on a healthy disk"
         );
+        if matches!(operation, Operation::Truncate(_)) && self.has_failed.get() {
+            // Otherwise a later power loss could undo the truncation, which the leader would then require again.
+            self.node.borrow().memory.sync_all(&self.log_dir.borrow()).unwrap();
+        }
         self.await_replica();
         self.compare();
     }
