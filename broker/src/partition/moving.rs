@@ -80,6 +80,8 @@ impl Partition {
         let log = Log::open(disk.clone(), folder, log_config(&config), opening)?;
         if !is_resumed {
             dir::write_topic_id(&**disk, folder, self.topic_id)?;
+            // Even without records, the copy has a start offset that another topic must not inherit.
+            dir::sync_topic_id(&**disk, folder)?;
         }
         if log.end_offset() > self.log().end_offset() {
             log.truncate_fully(self.log().start_offset())?;

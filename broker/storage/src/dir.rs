@@ -326,7 +326,7 @@ pub fn write_topic_id(disk: &dyn Disk, log_folder: &Path, topic_id: TopicId) -> 
 ///
 /// # Errors
 /// Of the disk.
-pub(crate) fn sync_topic_id(disk: &dyn Disk, log_folder: &Path) -> Result<(), StorageError> {
+pub fn sync_topic_id(disk: &dyn Disk, log_folder: &Path) -> Result<(), StorageError> {
     let path = log_folder.join(PARTITION_METADATA);
     match disk.open(&path, Open::Existing).and_then(|file| file.sync()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

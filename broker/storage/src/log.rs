@@ -111,7 +111,7 @@ pub struct Opening {
     /// A gap between two segments beyond the recovery point is no sign of a loss: the log was compacted, or Apache Kafka
     /// copied it from a compacted one. Without this, recovery truncates the log at such a gap.
     pub may_have_gaps: bool,
-    /// The same holds after each segment that begins below this offset, because the cleaner has written and synced it.
+    /// The same holds for a gap that begins below this offset, up to which the cleaner has written and synced the log.
     pub cleaned_to: Option<Offset>,
     /// [`Log::size_bytes`] at the clean shutdown. Without it, or with another size, the end of the log is looked up.
     pub size_bytes: Option<u64>,

@@ -119,11 +119,7 @@ impl Log {
     ) -> Result<Arc<Segment>, StorageError> {
         let mut active = self.active();
         self.check_offsets(active.end().offset, batches)?;
-        if writer.is_unused {
-            // Thousands of logs are created without waiting for the disk, so the first append syncs the topic id.
-            dir::sync_topic_id(&*self.disk, &self.folder)?;
-            writer.is_unused = false;
-        }
+        self.sync_topic_id_once(writer)?;
         writer.indexer(&active)?;
         if writer.transactions.is_none()
             && batches.iter().any(|placed| is_transactional(placed.batch.header()))
@@ -140,6 +136,15 @@ impl Log {
         active.offsets.write_if_full()?;
         active.times.write_if_full()?;
         Ok(active)
+    }
+
+    /// Thousands of logs are created without waiting for the disk, so the first change syncs the topic id.
+    pub(super) fn sync_topic_id_once(&self, writer: &mut Writer) -> Result<(), StorageError> {
+        if writer.is_unused {
+            dir::sync_topic_id(&*self.disk, &self.folder)?;
+            writer.is_unused = false;
+        }
+        Ok(())
     }
 
     fn check_offsets(&self, mut end: Offset, batches: &[Placed<'_>]) -> Result<(), StorageError> {

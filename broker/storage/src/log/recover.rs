@@ -76,7 +76,7 @@ impl<'a> Recovery<'a> {
                 continue;
             }
             let (from, damage) = self.check(&segment, next)?;
-            let damage = damage.or_else(|| self.damage_before(next, &segment));
+            let damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
             if let Some(reason) = damage {
                 self.truncate(&segment, later, reason)?;
             }
@@ -260,9 +260,9 @@ impl<'a> Recovery<'a> {
         Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next)))
     }
 
-    /// The damage between a checked segment and the one at `next`.
-    fn damage_before(&self, next: Option<Offset>, segment: &Segment) -> Option<String> {
-        let (end, is_cleaned) = (segment.end().offset, Some(segment.base_offset) < self.opening.cleaned_to);
+    /// The damage between a checked segment that ends at `end` and the one at `next`.
+    fn damage_before(&self, next: Option<Offset>, end: Offset) -> Option<String> {
+        let is_cleaned = Some(end) < self.opening.cleaned_to;
         // No crash took anything from a durable segment.
         let may_have_lost = !self.is_durable(next) || self.opening.one_unsynced_batch;
         let follows = |next: Offset| end == next || end < next && (self.opening.may_have_gaps || is_cleaned);

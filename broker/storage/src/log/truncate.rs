@@ -71,6 +71,7 @@ impl Log {
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
         self.or_close(|| {
+            self.sync_topic_id_once(&mut writer)?;
             self.begin_truncation(&mut writer, offset);
             self.remove_snapshots(..)?;
             self.truncate_epochs(&mut writer, Offset(i64::MIN))?;

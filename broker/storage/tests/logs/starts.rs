@@ -163,8 +163,8 @@ fn gap_is_damage_unless_it_is_durable_or_allowed() {
         (after_crash(0), Some(5)),
         (after_crash(16), Some(16)),
         (with_gaps, Some(16)),
-        (cleaned_to(0), Some(5)),
-        (cleaned_to(1), Some(16)),
+        (cleaned_to(5), Some(5)),
+        (cleaned_to(6), Some(16)),
         (strict, None),
     ] {
         let (disk, _) = mk_stopped();

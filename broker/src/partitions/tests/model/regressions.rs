@@ -220,6 +220,12 @@ fn power_loss_leaves_no_hole_after_the_cleaned_part_of_a_log() {
     let keys = (0..12).map(|key| NewBatch { kind: Kind::Plain, records: vec![(key, false)], is_old: false });
     for seed in 0..20 {
         let (first, later) = (produce(&[Kind::Plain; 4]), Produce(keys.clone().collect()));
-        run(&case(COMPACTED, [first, Compact, later, restart(Stop::PowerLoss(seed))]));
+        run(&case(COMPACTED, [first, Compact, Move, Move, Move, later, restart(Stop::PowerLoss(seed))]));
     }
+}
+
+#[test]
+fn new_topic_does_not_inherit_the_start_of_an_empty_log_that_was_moved() {
+    let recreate = Operation::Restart { stop: Stop::PowerLoss(0), recreate: Some(Recreate::WhileDown) };
+    run(&case(DELETED, [produce(&[Kind::Plain]), DeleteRecords(0), Move, Move, recreate]));
 }
