@@ -8,6 +8,7 @@
 //! | 4 | the identity of `meta.properties`, which a copy of the directory does not share; `-` where the disk has none |
 //! | 5 | the identity of the mounted file system, which a snapshot of the volume does not share; `-` where the disk has none |
 //! | 6 | `power-loss` from the first start after a power loss until every log is recovered, else `-` |
+//! | 7 | the CRC-32C of the other words, because a power loss can leave parts of two marks |
 //!
 //! A process that is killed leaves everything that it wrote, synced or not, to its successor on the same machine. After the
 //! end of the machine, in a directory that was copied back, and on a volume that was mounted anew, something may be missing:
@@ -19,6 +20,7 @@
 
 use std::path::Path;
 
+use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::Uuid;
 
 use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, PARTIAL_SHUTDOWN, read_optional};
@@ -54,7 +56,12 @@ struct Mark<'a> {
 
 impl<'a> Mark<'a> {
     fn parse(contents: &'a [u8]) -> Option<Self> {
-        let mut words = std::str::from_utf8(contents).ok()?.split_ascii_whitespace();
+        let mut line = std::str::from_utf8(contents).ok()?.strip_suffix('\n')?;
+        if contents.len() == MARK_BYTES {
+            let (words, stored) = line.trim_end().rsplit_once(' ')?;
+            line = Some(words).filter(|words| crc(words) == stored)?;
+        }
+        let mut words = line.split_ascii_whitespace();
         let (boot_id, broker_epoch) = (words.next()?, words.next()?.parse().ok()?);
         let registers_as = match words.next() {
             None | Some(NOTHING) => None,
@@ -105,7 +112,7 @@ impl Run {
         let (file, mount) = (file_id(disk, folder), mount_id(disk, folder));
         let power_loss = if has_power_loss { POWER_LOSS } else { NOTHING };
         let words = format!("{boot_id} {} {incarnation} {file} {mount} {power_loss}", self.broker_epoch);
-        let line = format!("{words:<width$}\n", width = MARK_BYTES - 1);
+        let line = format!("{:<width$}\n", format!("{words} {}", crc(&words)), width = MARK_BYTES - 1);
         let path = folder.join(RUN);
         let overwrite = || {
             let file = disk.open(&path, Open::Existing)?;
@@ -169,6 +176,10 @@ pub fn may_be_snapshot(disk: &dyn Disk, folder: &Path) -> bool {
         && [CLEAN_SHUTDOWN, PARTIAL_SHUTDOWN].iter().all(|name| disk.read(&folder.join(name)).is_err())
 }
 
+fn crc(words: &str) -> String {
+    format!("{:08x}", checksum(CrcAlgorithm::Crc32Iscsi, words.as_bytes()))
+}
+
 fn mount_id(disk: &dyn Disk, folder: &Path) -> String {
     disk.mount_id(folder).unwrap_or_else(|| NOTHING.to_owned())
 }
@@ -217,6 +228,22 @@ mod tests {
         }
         Run::revoke(&disk, folder).unwrap();
         assert!(read(&disk).is_none() && machine_has_ended(&disk, folder).unwrap());
+    }
+
+    #[test]
+    fn power_loss_is_recognised_whatever_it_leaves_of_an_overwritten_mark() {
+        let folder = Path::new(FOLDER);
+        for is_emptied in [false, true] {
+            let disk = mk_disk();
+            Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, folder).unwrap();
+            if is_emptied {
+                disk.replace(&folder.join(RUN), b"", true).unwrap();
+            }
+            Run { broker_epoch: 8, registers_as: None }.write(&disk, folder).unwrap();
+            assert!(
+                (0..1_000).all(|seed| machine_has_ended(&disk.crash(Survival::Some(seed)), folder).unwrap())
+            );
+        }
     }
 
     fn read(disk: &MemDisk) -> Option<Run> {

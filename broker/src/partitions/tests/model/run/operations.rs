@@ -7,7 +7,7 @@ use milena_protocol::{ErrorCode, Offset, Records};
 
 use super::super::super::TOPIC;
 use super::super::super::dirs::FOLDERS;
-use super::super::expected::OLD;
+use super::super::expected::{Batch, OLD};
 use super::super::node::SegmentFile;
 use super::super::read::consume;
 use super::super::steps::{Kind, NewBatch, Operation};
@@ -107,7 +107,9 @@ impl Run {
     fn may_have_forgotten(&self, kind: Kind, end: i64) -> bool {
         let (expected, start) = (self.expected.borrow(), self.partition().log_start_offset().0);
         let mut remaining = expected.batches.iter().filter(|batch| batch.end() > start && batch.base < end);
-        expected.has_rebuilt_producers && remaining.all(|batch| batch.kind != kind)
+        // As in Kafka, the cleaner keeps only the last batch of a producer, which a truncation can then remove.
+        let is_cleaned = |batch: &Batch| batch.records.iter().all(|record| record.may_be_gone);
+        expected.has_rebuilt_producers && remaining.all(|batch| batch.kind != kind || is_cleaned(batch))
     }
 
     fn send(&self, batch: &RecordBatch) -> Result<crate::partition::Appended, ErrorCode> {
