@@ -114,18 +114,20 @@ fn aborted_record_does_not_replace_the_value_of_its_key() {
     let disk = MemDisk::new();
     let log = open_with(&disk, LogConfig::default());
     let aborted = with_record(of_producer(1, 0), &1_i64.to_be_bytes(), b"aborted", 1);
-    // The transaction spans several windows of loaded aborts, and its producer commits the next one.
+    // The transaction spans several windows of loaded aborts, and its producer aborts and commits another one.
     let batches = [
         (0, keyed(1, 0)),
         (1, aborted.clone()),
-        (100_000, aborted),
+        (100_000, aborted.clone()),
         (200_000, marker(1, 0, ControlRecordType::Abort)),
-        (200_001, with_record(of_producer(1, 0), b"b", b"v", 1)),
-        (200_002, marker(1, 0, ControlRecordType::Commit)),
+        (200_001, aborted),
+        (200_002, marker(1, 0, ControlRecordType::Abort)),
+        (200_003, with_record(of_producer(1, 0), b"b", b"v", 1)),
+        (200_004, marker(1, 0, ControlRecordType::Commit)),
     ];
     batches.iter().for_each(|(offset, batch)| place(&log, batch, *offset));
     clean_all(&log, mk_rules(0));
-    assert_eq!(batch_bases(&log), [0, 200_000, 200_001, 200_002]);
+    assert_eq!(batch_bases(&log), [0, 200_000, 200_002, 200_003, 200_004]);
     assert!(batches_of(&log).iter().all(|batch| !batch.header().attributes.has_delete_horizon()));
     overwrite(&disk, &segment_file(0, "txnindex"), 0, b"?");
     let error = log.aborted_transactions(Offset(0), Offset(2)).unwrap_err().to_string();
@@ -222,4 +224,28 @@ fn index_of_a_swap_replaces_no_file_that_cannot_be_opened() {
     disk.refuse(Call::Open, Some(24));
     assert!(Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default()).is_err());
     assert_eq!(files(&disk, ".swap").len(), 1);
+}
+
+#[test]
+fn aborted_index_of_a_cleaned_segment_is_created_with_its_other_files() {
+    let disk = MemDisk::new();
+    let log = open(&disk, Opening::default());
+    for batch in [with_record(of_producer(1, 0), b"a", b"v", 1), marker(1, 0, ControlRecordType::Abort)] {
+        append(&log, &batch, 0).unwrap();
+    }
+    log.begin_segment(Timestamp(0)).unwrap();
+    let mut cleaning = log.cleaning(Offset(0)..Offset(2), mk_rules(0), &mut |_| true).unwrap();
+    log.begin_cleaned(&cleaning.next_group().unwrap()).unwrap();
+    assert_eq!(files(&disk, ".txnindex.cleaned").len(), 1);
+}
+
+#[test]
+fn completed_swap_replaces_every_segment_that_it_covers_and_brings_its_indexes() {
+    let disk = mk_disk(20);
+    let joined = [0, 6].map(|base| disk.read(&segment_file(base, "log")).unwrap()[500..].to_vec()).concat();
+    overwrite(&disk, &segment_file(0, "log.swap"), 0, &joined);
+    overwrite(&disk, &segment_file(0, "txnindex.swap"), 0, b"");
+    let log = open(&disk, Opening::default());
+    assert_eq!((segment_bases(&log), &batch_bases(&log)[..3]), (vec![0, 12, 18], &[5, 11, 12][..]));
+    assert_eq!((files(&disk, ".txnindex").len(), files(&disk, ".swap").len()), (1, 0));
 }

@@ -117,3 +117,11 @@ fn headers_are_visited_from_an_offset_on() {
     log.headers_from(Offset(4), |header| bases.push(header.base_offset.0)).unwrap();
     assert_eq!(bases, Vec::from_iter(4..12));
 }
+
+#[test]
+fn start_moves_up_to_the_end_and_no_further() {
+    let log = mk_log(&MemDisk::new(), &[1]);
+    assert!(log.advance_start(Offset(7)).is_err());
+    log.advance_start(Offset(6)).unwrap();
+    assert_eq!(log.start_offset(), Offset(6));
+}

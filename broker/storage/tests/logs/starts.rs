@@ -268,3 +268,13 @@ fn snapshots_beyond_the_recovered_end_are_removed() {
     open(&disk, after_crash(16));
     assert!(files(&disk, ".snapshot").ends_with(&[15, 16].map(|offset| segment_file(offset, "snapshot"))));
 }
+
+#[test]
+fn offset_of_the_first_batch_is_checked_unless_the_index_has_confirmed_it() {
+    let (disk, _) = mk_stopped();
+    let without_gaps = Opening { one_unsynced_batch: true, ..after_crash(16) };
+    let log = open(&disk.crash(Survival::All), without_gaps);
+    assert_eq!((log.end_offset(), log.scanned_bytes()), (Offset(16), 200));
+    overwrite(&disk, &segment_file(12, "log"), 0, &3_i64.to_be_bytes());
+    assert_eq!(open(&disk, after_crash(12)).end_offset(), Offset(12));
+}

@@ -60,8 +60,8 @@ impl KeyTable {
     }
 
     fn is_full(&self) -> bool {
-        let count = self.entries.len();
-        self.len >= ((count as f64 * self.load_factor) as usize).clamp(1, count - 1)
+        // The load factor is below 1, so one entry stays empty.
+        self.len >= ((self.entries.len() as f64 * self.load_factor) as usize).max(1)
     }
 
     /// Returns false at the limit.
