@@ -99,7 +99,8 @@ pub trait Disk: Send + Sync + Debug {
             }
             self.rename(&temporary, path)
         };
-        write().context("write", path)?;
+        // A temporary file that is used again could show its earlier contents after a power loss.
+        write().inspect_err(|_| _ = self.remove_file(&temporary)).context("write", path)?;
         match (durable, path.parent()) {
             (true, Some(parent)) => self.sync_dir(parent).context("sync", parent),
             _ => Ok(()),

@@ -229,3 +229,13 @@ fn new_topic_does_not_inherit_the_start_of_an_empty_log_that_was_moved() {
     let recreate = Operation::Restart { stop: Stop::PowerLoss(0), recreate: Some(Recreate::WhileDown) };
     run(&case(DELETED, [produce(&[Kind::Plain]), DeleteRecords(0), Move, Move, recreate]));
 }
+
+#[test]
+fn power_loss_does_not_bring_back_the_epoch_of_a_rejected_append() {
+    let rejected = Fetch { batches: batches(&[Kind::Plain], false), lag: 0, gap: 1 };
+    for seed in 0..64 {
+        let (first, later) = (produce(&[Kind::Plain]), produce(&[Kind::Plain; 2]));
+        let case = case(COMPACTED, [first, rejected.clone(), later, Flush, restart(Stop::PowerLoss(seed))]);
+        at_every_call(&case, 1, |call| Disturbance::Fail { call, errno: Errno::NOSPC });
+    }
+}
