@@ -35,9 +35,9 @@ const CONTROLLERS: [&str; 5] = [
     "disruption-controller",
     "persistentvolumeclaim-protection-controller",
 ];
-/// Ends its command when the test process is gone, however it ended: the test holds the other end of stdin.
-/// The folder goes with the last of them.
-const GUARD: &str = r#""$@" & pid=$!; cat > /dev/null; kill "$pid"; wait "$pid"; rm -rf "$FOLDER""#;
+/// Kills its command and removes the directory when the test process ends, which closes stdin.
+/// After SIGTERM, kube-apiserver would keep running for tens of seconds, because etcd stops at the same time.
+const GUARD: &str = r#""$@" & pid=$!; cat > /dev/null; kill -KILL "$pid"; wait "$pid"; rm -rf "$FOLDER""#;
 
 static PLANE: OnceCell<ControlPlane> = OnceCell::const_new();
 
