@@ -57,8 +57,8 @@ TESTS := test-unit test-sim test-broker test-cluster test-clients test-console t
 test: setup $(TESTS) ## all tests that need no cluster of pods
 
 .PHONY: test-unit
-test-unit: ## unit tests, house rules, golden vectors
-	$(TEST) --lib --bins --test tidy --test golden --test fuzz
+test-unit: binaries ## unit tests, house rules, golden vectors
+	$(TEST) --lib --bins --test tidy --test surface --test golden --test fuzz
 	$(TEST) --exclude milena-tests --test '*'
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
@@ -184,6 +184,10 @@ kafka: ## the jars of Apache Kafka: its tools and serializers are the oracle
 docs: ## regenerate the page of every configuration key
 	cargo run --quiet --locked -p milena-core --example configuration > docs/configuration.md.new
 	mv docs/configuration.md.new docs/configuration.md
+
+.PHONY: surface
+surface: binaries ## write the snapshot of the public surface again, after an addition
+	MILENA_WRITE_SURFACE=1 $(TEST) --bin milena-operator --test surface are_unchanged
 
 .PHONY: golden
 golden: kafka ## regenerate the golden vectors and Kafka's verdicts on its keys

@@ -7,6 +7,7 @@ use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 
 mod security;
+mod surface;
 
 fn cluster(spec: &str) -> ValidatedCluster {
     cluster_of(spec, Layout::of_new(&[]))
