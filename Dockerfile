@@ -11,9 +11,9 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     apt-get update -q && apt-get install -q -y --no-install-recommends busybox-static bash-static \
  && cargo build --release --locked -p milena-broker -p milena-operator -p milena-tools \
  && target/release/milena names | sed 's|.*|@milena=/usr/bin/&|' \
-  | xargs tests/kubernetes/rootfs.sh /broker 10001 target/release/milena=/usr/bin/milena \
- && images/rootfs.sh /kafka target/release/milena \
- && tests/kubernetes/rootfs.sh /operator 10001 target/release/milena-operator=/usr/bin/milena-operator \
+  | xargs hack/kubernetes/rootfs.sh /broker 10001 target/release/milena=/usr/bin/milena \
+ && packaging/image/rootfs.sh /kafka target/release/milena \
+ && hack/kubernetes/rootfs.sh /operator 10001 target/release/milena-operator=/usr/bin/milena-operator \
  && mkdir /empty
 
 FROM scratch AS operator
@@ -27,7 +27,7 @@ CMD ["run"]
 FROM scratch AS kafka
 COPY --from=build /kafka /
 ENV PATH=/opt/kafka/bin:/usr/bin:/bin:/usr/sbin SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
-# images/ready-line
+# packaging/image/ready-line
 ENV MILENA_READY_LINE="[KafkaServer id=1] started. Kafka Server started, Kafka broker started (Transitioning from RECOVERY to RUNNING)"
 WORKDIR /home/appuser
 USER 1000:0

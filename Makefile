@@ -19,7 +19,7 @@ help: ## this list
 
 .PHONY: setup
 setup: ## install the Debian packages that are missing
-	@tests/setup.sh
+	@hack/setup.sh
 
 .PHONY: build
 build: ## release binaries of broker, operator and tools
@@ -46,8 +46,8 @@ lint: ## formatting, clippy, house rules
 	cargo fmt --all --check --manifest-path tests/sim/Cargo.toml
 	cargo clippy --locked --manifest-path tests/sim/Cargo.toml --workspace --all-targets -- -D warnings
 	$(TEST) --test tidy --test reference
-	tests/kubernetes/progress.py Kubernetes='tests/kubernetes/tools.sh clients'
-	tests/python.sh
+	hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
+	hack/python.sh
 	helm lint --strict --quiet charts/milena
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
@@ -161,14 +161,14 @@ test-streams: setup binaries ## Kafka Streams counts exactly once while three br
 
 .PHONY: test-packages
 test-packages: binaries ## the unpacked image and the installed packages do their main job
-	@tests/kubernetes/packages.sh busybox-static bash-static ca-certificates binutils
-	@tests/kubernetes/progress.py Kubernetes='tests/kubernetes/tools.sh clients'
+	@hack/kubernetes/packages.sh busybox-static bash-static ca-certificates binutils
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	tests/images/check.sh $(DEBUG)/milena
 	tests/packages/check.sh $(DEBUG)/milena
 
 .PHONY: test-operator
 test-operator: binaries ## the operator against a real API server
-	@tests/kubernetes/progress.py Kubernetes='tests/kubernetes/tools.sh all'
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
 	$(TEST) --test operator -- --test-threads=2
 
 .PHONY: e2e
@@ -206,39 +206,39 @@ crds: ## regenerate crds/ and the chart's copies
 # What the demo and the end-to-end tests run, side by side: each build has moments in which it uses one core.
 .PHONY: compile
 compile:
-	@tests/kubernetes/packages.sh
-	@tests/kubernetes/progress.py Milena='$(BINARIES)' Kubernetes=tests/kubernetes/tools.sh
+	@hack/kubernetes/packages.sh
+	@hack/kubernetes/progress.py Milena='$(BINARIES)' Kubernetes=hack/kubernetes/tools.sh
 
 .PHONY: kubernetes
 kubernetes: ## a real Kubernetes: kind where Docker answers, else host processes
-	@tests/kubernetes/up.sh
+	@hack/kubernetes/up.sh
 
 .PHONY: kubernetes-down
 kubernetes-down: ## remove everything that `make kubernetes` made
-	@tests/kubernetes/down.sh
+	@hack/kubernetes/down.sh
 
 .PHONY: kubernetes-check
 kubernetes-check: setup ## take the cluster down; prove that the native one leaves the machine as it was
-	@if docker info > /dev/null 2>&1; then tests/kubernetes/down.sh; else tests/kubernetes/check_down.sh; fi
+	@if docker info > /dev/null 2>&1; then hack/kubernetes/down.sh; else hack/kubernetes/check_down.sh; fi
 
 .PHONY: images
 images: build ## optimised images of broker, operator and example, as archives, and loaded into a cluster that runs
-	@tests/kubernetes/images.sh $(RELEASE) $(CACHE)/images all
+	@hack/kubernetes/images.sh $(RELEASE) $(CACHE)/images all
 
 .PHONY: package
 package: build ## for machines without Kubernetes: a tar file and a Debian package, and the chart, into ./dist
-	@tests/kubernetes/packages.sh binutils
-	packages/build.sh $(RELEASE)/milena dist
+	@hack/kubernetes/packages.sh binutils
+	packaging/linux/build.sh $(RELEASE)/milena dist
 	helm package charts/milena --destination dist
 
 # The same images of the binaries that the tests run.
 .PHONY: quick-images
 quick-images: binaries
-	@tests/kubernetes/images.sh $(DEBUG) $(CACHE)/kubernetes/images
+	@hack/kubernetes/images.sh $(DEBUG) $(CACHE)/kubernetes/images
 
 .PHONY: demo
 demo: compile kubernetes quick-images ## the main job, from kubectl apply to consumed records
-	@tests/kubernetes/demo.sh
+	@hack/kubernetes/demo.sh
 
 .PHONY: bench
 bench: setup kafka ## Milena against Apache Kafka, a table of ratios; ROWS="..." chooses, ALONE=1 leaves Kafka out
@@ -274,7 +274,7 @@ bench-rolls: setup kafka kubernetes images ## what clients notice when brokers g
 
 .PHONY: bench-operator
 bench-operator: setup build ## what 10,000 topics and 200 clusters cost the operator: TOPICS=1000 CLUSTERS=20
-	@tests/kubernetes/progress.py Kubernetes='tests/kubernetes/tools.sh all'
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
 	MILENA_SCALE_TOPICS=$(or $(TOPICS),10000) MILENA_SCALE_CLUSTERS=$(or $(CLUSTERS),200) \
 		MILENA_SCALE_IDLE=60 MILENA_DRIFT_INTERVAL=30 \
 		MILENA_BROKER=$(RELEASE)/milena-broker MILENA_OPERATOR=$(RELEASE)/milena-operator \
@@ -295,5 +295,5 @@ SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 ci: export CARGO_INCREMENTAL := 0
 ci: setup lint $(PREPARED) ## everything, quick checks first
 	$(TEST) --test e2e --no-run
-	tests/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(PREPARED) binaries)' '$(FIRST_LANE)' '$(SECOND_LANE)'
+	hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(PREPARED) binaries)' '$(FIRST_LANE)' '$(SECOND_LANE)'
 	$(MAKE) kubernetes-check

@@ -35,7 +35,7 @@ def load_next_image() -> None:
     copy.unlink(missing_ok=True)
     source, target = f"oci-archive:{archive}/milena-broker.tar", f"oci-archive:{copy}:{IMAGES[1]}"
     subprocess.run(["skopeo", "--insecure-policy", "copy", "--quiet", source, target], check=True)
-    subprocess.run([ROOT / "tests/kubernetes/load.sh", copy], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([ROOT / "hack/kubernetes/load.sh", copy], check=True, stdout=subprocess.DEVNULL)
 
 
 def apply(image: str) -> None:
@@ -70,7 +70,7 @@ class Client:
     """A producer with a topic of its name, and when its records were acknowledged."""
 
     def __init__(self, family: str, command: list[str]) -> None:
-        inside = str(ROOT / "tests/kubernetes/inside.sh")
+        inside = str(ROOT / "hack/kubernetes/inside.sh")
         bootstrap = f"demo-bootstrap.{NAMESPACE}.svc:9092"
         arguments = [inside, *command, bootstrap, family, str(PARTITIONS), str(RATE)]
         self.family, self.errors = family, 0

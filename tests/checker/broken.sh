@@ -15,8 +15,8 @@ git ls-files -z | tar --null --files-from - --create | tar --extract --directory
 (
   cd "$source"
   patch --quiet --strip 1 < tests/checker/broken.patch
-  sed -i 's/^\[package\]$/&\nautobins = false/' broker/Cargo.toml
-  printf '\n[[bin]]\nname = "milena-broken"\npath = "src/main.rs"\n' >> broker/Cargo.toml
+  sed -i 's/^\[package\]$/&\nautobins = false/' broker/server/Cargo.toml
+  printf '\n[[bin]]\nname = "milena-broken"\npath = "src/main.rs"\n' >> broker/server/Cargo.toml
   cargo build --quiet --locked -p milena-broker --target-dir target
 )
 export MILENA_BROKER=$source/target/debug/milena-broken

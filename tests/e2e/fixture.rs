@@ -289,7 +289,7 @@ pub(crate) fn prepare() -> Result<()> {
 fn load_client_image() -> Result<()> {
     let archive = std::env::temp_dir().join(format!("milena-e2e-client-{}.tar", std::process::id()));
     let archive = archive.to_str().context("the temporary folder's name is text")?;
-    let scripts = repository().join("tests/kubernetes");
+    let scripts = repository().join("hack/kubernetes");
     let script = |name: &str| scripts.join(name).to_string_lossy().into_owned();
     let path_of = |command: &str| {
         run("sh", &["-c", &format!("command -v {command}")]).map(|path| path.trim().to_owned())
@@ -314,7 +314,7 @@ fn load_next_image() -> Result<()> {
     let source = format!("oci-archive:{}", from.display());
     let target = format!("oci-archive:{}:{NEXT_IMAGE}", to.display());
     run("skopeo", &["--insecure-policy", "copy", "--quiet", &source, &target])?;
-    let load = repository().join("tests/kubernetes/load.sh");
+    let load = repository().join("hack/kubernetes/load.sh");
     run(&load.to_string_lossy(), &[&to.to_string_lossy()]).map(drop)
 }
 

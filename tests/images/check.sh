@@ -9,5 +9,5 @@ shift
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 strip -o "$work/milena" "$binary"
-"$here/../../images/rootfs.sh" "$work/root" "$work/milena"
+"$here/../../packaging/image/rootfs.sh" "$work/root" "$work/milena"
 "$here/starters.sh" "$work/root" "$@"

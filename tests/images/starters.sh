@@ -54,7 +54,7 @@ starts() {
   work=$(mktemp -d)
   cp -a "$root" "$work/root"
   mkdir -p "$work/root"/{proc,dev}
-  cp "$(dirname "$0")/../../images/ready-line" "$work/root/ready-line"
+  cp "$(dirname "$0")/../../packaging/image/ready-line" "$work/root/ready-line"
   export -f inside
   export work user command
   if unshare --net --mount --pid --fork --kill-child bash -euo pipefail -c 'inside "$@"' - "$ready" "$script" "$at" "$@"; then

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Puts Debian's prometheus and promtool into the cache. Installing the package would start a server on this machine.
 set -euo pipefail
-source "$(dirname "$0")/../kubernetes/paths.sh"
+source "$(dirname "$0")/../../hack/kubernetes/paths.sh"
 
 target=${XDG_CACHE_HOME:-$HOME/.cache}/milena/prometheus
 [[ ! -x $target/promtool ]] || exit 0

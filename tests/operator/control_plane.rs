@@ -272,7 +272,7 @@ fn server_flags(folder: &Path, etcd: u16, secure: u16) -> Vec<String> {
 
 fn spawn(folder: &Path, program: &str, flags: &[String]) -> Result<Child> {
     let binary = paths::cache().join("kubernetes/bin").join(program);
-    anyhow::ensure!(binary.exists(), "{} is missing: tests/kubernetes/tools.sh builds it", binary.display());
+    anyhow::ensure!(binary.exists(), "{} is missing: hack/kubernetes/tools.sh builds it", binary.display());
     let log = fs::File::create(folder.join(format!("{program}.log")))?;
     let mut command = Command::new("sh");
     command.args(["-c", GUARD, "guard"]).arg(binary).args(flags);

@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 binary=$(realpath "$1")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-"$here/../../packages/build.sh" "$binary" "$work/packages"
+"$here/../../packaging/linux/build.sh" "$binary" "$work/packages"
 
 # In a network of its own, where the ports of the configuration are free. `$at` runs a command where the package is installed.
 main_job() {
@@ -47,7 +47,7 @@ done
 echo "packages: the Debian package"
 cd "$work"
 # What `Depends` names, and nothing else.
-"$here/../kubernetes/rootfs.sh" "$work/root" 1000 "$binary=/unused"
+"$here/../../hack/kubernetes/rootfs.sh" "$work/root" 1000 "$binary=/unused"
 rm "$work/root/unused"
 dpkg-deb -x "$work"/packages/*.deb "$work/root"
 mkdir -p "$work"/root/{dev,var/lib/milena}

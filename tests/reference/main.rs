@@ -107,7 +107,7 @@ const OTHERWISE: &[&str] = &[
 fn source() -> String {
     let root = paths::repository();
     let mut text = String::new();
-    for folder in ["broker/src", "broker/core/src", "broker/client/src/security"] {
+    for folder in ["broker/server/src", "broker/core/src", "broker/client/src/security"] {
         collect(&root.join(folder), &mut text);
     }
     text

@@ -13,7 +13,7 @@ fn the_product_depends_on_no_test_folder() {
         .filter(|path| path.starts_with("broker") || path.starts_with("operator"))
         .collect();
     assert!(
-        manifests.iter().any(|path| path == Path::new("broker/Cargo.toml")),
+        manifests.iter().any(|path| path == Path::new("broker/server/Cargo.toml")),
         "the broker has no manifest"
     );
     let mut broken = Vec::new();

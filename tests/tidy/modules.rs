@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::{read, tracked, without_tests};
 
-const BROKER: &str = "broker/src";
+const BROKER: &str = "broker/server/src";
 /// Those that do. Fewer is better; a new name needs a reason.
 const ENTANGLED: [&str; 6] = ["api", "dispatch", "lifecycle", "partition", "partitions", "throttle"];
 

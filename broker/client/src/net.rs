@@ -3,7 +3,7 @@
 use std::io;
 
 #[cfg(feature = "simulation")]
-pub(crate) use milena_world::{net::TcpStream, task::spawn};
+pub(crate) use milena_sim_runtime::{net::TcpStream, task::spawn};
 #[cfg(not(feature = "simulation"))]
 pub(crate) use tokio::{net::TcpStream, spawn};
 

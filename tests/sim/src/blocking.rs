@@ -20,7 +20,7 @@ use std::time::Duration;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use libc::{c_int, c_long};
-use milena_world::{HostId, task};
+use milena_sim_runtime::{HostId, task};
 
 const STACK_BYTES: usize = 4 << 20;
 /// How long a job sleeps before it tries a lock again.

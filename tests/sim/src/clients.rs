@@ -17,7 +17,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord, batches};
 use milena_protocol::{
     ErrorCode, NodeId, PartitionIndex, ProducerEpoch, ProducerId, Records, Timestamp, TopicId,
 };
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

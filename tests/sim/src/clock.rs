@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use milena_protocol::Timestamp;
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::Instant;
 
 /// What the monotonic clock says when a world begins.
@@ -48,7 +48,7 @@ pub(crate) fn begin() {
 
 /// The time of day on the host whose task calls.
 pub(crate) fn now() -> Timestamp {
-    Timestamp(milena_world::time_of_day(since_begin()).as_millis() as i64)
+    Timestamp(milena_sim_runtime::time_of_day(since_begin()).as_millis() as i64)
 }
 
 fn since_begin() -> Duration {
@@ -69,7 +69,7 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as libc::c_int;
     }
     let now = match clock {
-        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => milena_world::time_of_day(since_begin()),
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => milena_sim_runtime::time_of_day(since_begin()),
         _ => UPTIME + since_begin(),
     };
     let now = libc::timespec {

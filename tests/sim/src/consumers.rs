@@ -14,7 +14,7 @@ use milena_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
     RequestTopicPartitions,
 };
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::sleep;
 
 use crate::clients::Client;

@@ -16,8 +16,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
+use milena_sim_runtime::Random;
 use milena_storage::Survival;
-use milena_world::Random;
 use tokio::time::{Instant, sleep_until};
 
 use crate::checks;
@@ -83,7 +83,7 @@ impl Faults {
 
     /// Does faults for so long.
     pub(crate) async fn run(&mut self, length: Duration) {
-        milena_world::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1);
+        milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1);
         let end = Instant::now() + length;
         let mut next = Instant::now() + self.pause();
         let mut next_storage = if self.workload.topics.is_empty() { end } else { next };
@@ -187,7 +187,7 @@ impl Faults {
     async fn end_one(&mut self, undo: Undo) {
         match undo {
             Undo::Start(at) => self.node(at, |node| {
-                milena_world::power_on(node.host);
+                milena_sim_runtime::power_on(node.host);
                 if !node.is_up {
                     node.start();
                 }
@@ -196,12 +196,12 @@ impl Faults {
             Undo::RestartAfterEio(at) => self.restart_after_eio(at).await,
             Undo::Resume(at) => self.node(at, |node| {
                 if node.is_stopped() {
-                    milena_world::resume(node.host);
+                    milena_sim_runtime::resume(node.host);
                 }
             }),
-            Undo::Heal(from, to) => milena_world::heal(self.host(from), self.host(to)),
+            Undo::Heal(from, to) => milena_sim_runtime::heal(self.host(from), self.host(to)),
             Undo::Remount(at) => self.remount(at).await,
-            Undo::Hurry => milena_world::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1),
+            Undo::Hurry => milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1),
             Undo::Mend(at) => self.node(at, |node| node.injector.mend()),
         }
     }
@@ -213,7 +213,7 @@ impl Faults {
         }
     }
 
-    fn host(&self, at: usize) -> milena_world::HostId {
+    fn host(&self, at: usize) -> milena_sim_runtime::HostId {
         self.nodes.borrow()[at].host
     }
 
@@ -303,7 +303,7 @@ impl Faults {
 
     fn stop(&mut self, at: usize) {
         count("pauses", 1);
-        milena_world::stop(self.host(at));
+        milena_sim_runtime::stop(self.host(at));
         self.later(20, 9_000, Undo::Resume(at));
     }
 
@@ -314,10 +314,10 @@ impl Faults {
         }
         count(if both_ways { "cuts both ways" } else { "cuts one way" }, 1);
         let length = self.random.between(100, 9_000);
-        milena_world::cut(self.host(at), self.host(other));
+        milena_sim_runtime::cut(self.host(at), self.host(other));
         self.later(length, length, Undo::Heal(at, other));
         if both_ways {
-            milena_world::cut(self.host(other), self.host(at));
+            milena_sim_runtime::cut(self.host(other), self.host(at));
             self.later(length, length, Undo::Heal(other, at));
         }
     }
@@ -327,7 +327,7 @@ impl Faults {
         let length = self.random.between(100, 9_000);
         for other in (0..self.count()).filter(|other| *other != at) {
             for (from, to) in [(at, other), (other, at)] {
-                milena_world::cut(self.host(from), self.host(to));
+                milena_sim_runtime::cut(self.host(from), self.host(to));
                 self.later(length, length, Undo::Heal(from, to));
             }
         }
@@ -335,7 +335,7 @@ impl Faults {
 
     fn reset(&mut self, at: usize) {
         for other in 0..self.count() {
-            let broken = milena_world::reset(self.host(at), self.host(other));
+            let broken = milena_sim_runtime::reset(self.host(at), self.host(other));
             count("connections reset", broken as u64);
         }
     }
@@ -343,7 +343,7 @@ impl Faults {
     fn slow(&mut self) {
         count("slow networks", 1);
         let worst = self.random.between(20, 400);
-        milena_world::set_latency_ms(1, worst);
+        milena_sim_runtime::set_latency_ms(1, worst);
         self.later(500, 4_000, Undo::Hurry);
     }
 
@@ -352,6 +352,6 @@ impl Faults {
         let by = i64::try_from(self.random.below(2 * SKEW_MS_MAX)).unwrap_or(0);
         let skew_ms = by - i64::try_from(SKEW_MS_MAX).unwrap_or(0);
         self.workload.model.clock_skewed(skew_ms);
-        milena_world::skew(self.host(at), skew_ms);
+        milena_sim_runtime::skew(self.host(at), skew_ms);
     }
 }

@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use clap::{Args, ValueEnum};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 
 use crate::counters::count;
 

@@ -19,7 +19,7 @@ use milena_protocol::messages::{
     FindCoordinatorRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 use milena_protocol::{ErrorCode, NodeId};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::sleep;
 
 use crate::clients::Client;

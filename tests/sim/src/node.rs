@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use milena_broker::{Config, inspect};
+use milena_sim_runtime::{HostId, Random, State, task};
 use milena_storage::disk::Volume;
 use milena_storage::{MemDisk, Survival};
-use milena_world::{HostId, Random, State, task};
 use tokio_util::sync::CancellationToken;
 
 use crate::blocking;
@@ -55,7 +55,7 @@ impl Node {
     pub(crate) fn new(id: usize, shape: Shape, injector: Injector) -> Self {
         Self {
             id,
-            host: milena_world::add_host(&name(id)),
+            host: milena_sim_runtime::add_host(&name(id)),
             disk: MemDisk::new(),
             injector,
             damage: RefCell::default(),
@@ -127,7 +127,7 @@ impl Node {
     /// Ends the process; the machine stays, with all that was written.
     pub(crate) async fn kill(&mut self) {
         self.detach_disk(Survival::All);
-        milena_world::kill(self.host).await;
+        milena_sim_runtime::kill(self.host).await;
     }
 
     /// Replaces the disk with a copy, so that no later call of the ending process reaches it.
@@ -141,13 +141,13 @@ impl Node {
     /// Takes the power; of what was not synced, `survival` is left.
     pub(crate) async fn power_off(&mut self, survival: Survival) {
         self.detach_disk(survival);
-        milena_world::power_off(self.host).await;
+        milena_sim_runtime::power_off(self.host).await;
         // A voter cannot tell a snapshot of an earlier boot from a loss of power: docs/identity.md.
         self.kept = self.kept.take().map(|(at, kept)| (at, if at == DATA { kept.copied() } else { kept }));
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        milena_world::state(self.host) == State::Stopped
+        milena_sim_runtime::state(self.host) == State::Stopped
     }
 
     pub(crate) fn sight(&self) -> Option<inspect::Sight> {

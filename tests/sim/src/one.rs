@@ -40,15 +40,15 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
     let runtime = runtime.expect("a runtime is built of memory alone");
     let history = runtime.block_on(async {
         clock::begin();
-        milena_world::begin(seed);
-        milena_world::task::set_blocking_runner(blocking::run);
+        milena_sim_runtime::begin(seed);
+        milena_sim_runtime::task::set_blocking_runner(blocking::run);
         scenario::live(seed, flaw, switches).await
     });
     let mut violations = history.violations();
     violations.extend(PANICS.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
     let (events, deliveries, trace) =
-        (milena_world::events(), milena_world::deliveries(), milena_world::trace());
-    let virtual_ms = runtime.block_on(async { milena_world::elapsed().as_millis() });
+        (milena_sim_runtime::events(), milena_sim_runtime::deliveries(), milena_sim_runtime::trace());
+    let virtual_ms = runtime.block_on(async { milena_sim_runtime::elapsed().as_millis() });
     println!(
         "seed\t{seed}\tevents\t{events}\tdeliveries\t{deliveries}\tms\t{virtual_ms}\ttrace\t{trace:016x}"
     );

@@ -14,7 +14,7 @@ use std::time::Duration;
 use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options};
 use milena_protocol::NodeId;
-use milena_world::{Random, task};
+use milena_sim_runtime::{Random, task};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -84,7 +84,7 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     let nodes: Nodes = Rc::new(RefCell::new(nodes));
     let mut checks = Checks::new(workload.model.clone());
     let (seen, told, where_to) = (nodes.clone(), history.clone(), (places.clone(), written.clone()));
-    milena_world::on_step(move || {
+    milena_sim_runtime::on_step(move || {
         if let Ok(nodes) = seen.try_borrow() {
             checks.step(&nodes, &told, (&where_to.0, &where_to.1));
         }
@@ -141,7 +141,7 @@ fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &H
 
 async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faults: &mut Faults) {
     storage::check_hosted(&nodes.borrow(), &client.history);
-    let host = milena_world::add_host("verifier");
+    let host = milena_sim_runtime::add_host("verifier");
     let mut run = async |check| {
         let verifier = task::spawn_on(host, OneThread(check));
         if !eventually(ENDING_MAX, faults, || verifier.is_finished()).await {
@@ -164,7 +164,7 @@ async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faul
 
 /// Has the topics created that everything is about.
 async fn form(client: &Client, has_share_group: bool) -> Option<()> {
-    let (host, bootstrap) = (milena_world::add_host("founder"), client.bootstrap.clone());
+    let (host, bootstrap) = (milena_sim_runtime::add_host("founder"), client.bootstrap.clone());
     let created = task::spawn_on(host, async move {
         let options = Options {
             connect_timeout: Duration::from_secs(1),
@@ -204,17 +204,17 @@ fn begin_clients(
 ) -> Vec<JoinHandle<()>> {
     let mut running = Vec::new();
     for producer in 0..lanes_per_partition {
-        let host = milena_world::add_host(&format!("producer-{producer}"));
+        let host = milena_sim_runtime::add_host(&format!("producer-{producer}"));
         for (place, at) in places.iter().zip(0..) {
             let lane = Lane::new(client.clone(), producer * 100 + at, place.clone());
             running.push(task::spawn_on(host, lane.run()));
         }
     }
-    let host = milena_world::add_host("consumer");
+    let host = milena_sim_runtime::add_host("consumer");
     running.push(task::spawn_on(host, clients::consume(client.clone(), places.to_vec())));
     if shape.has_group {
         for number in 0..group::MEMBERS {
-            let host = milena_world::add_host(&format!("member-{number}"));
+            let host = milena_sim_runtime::add_host(&format!("member-{number}"));
             let member = Member::new(client.clone(), number, places.to_vec());
             running.push(task::spawn_on(host, member.run()));
         }
@@ -223,19 +223,19 @@ fn begin_clients(
         let (owners, finished) = (consumers::Owners::default(), sharers::Finished::default());
         for number in 0..consumers::MEMBERS {
             let member = consumers::member(client.clone(), owners.clone(), number, places.to_vec());
-            running.push(task::spawn_on(milena_world::add_host(&format!("consumer-{number}")), member));
+            running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("consumer-{number}")), member));
         }
         for number in 0..sharers::MEMBERS {
             let member = sharers::member(client.clone(), finished.clone(), number, places.to_vec());
-            running.push(task::spawn_on(milena_world::add_host(&format!("sharer-{number}")), member));
+            running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("sharer-{number}")), member));
         }
     }
-    let host = milena_world::add_host("administrator");
+    let host = milena_sim_runtime::add_host("administrator");
     let administrate =
         clients::administrate(administrator.clone(), client.stop.clone(), shape.nodes, places.to_vec());
     running.push(task::spawn_on(host, administrate));
     if shape.is_changing {
-        let host = milena_world::add_host("registrar");
+        let host = milena_sim_runtime::add_host("registrar");
         let registrar = Registrar::new(administrator.clone(), shape.clone());
         running.push(task::spawn_on(host, registrar.run(client.stop.clone())));
     }
@@ -248,12 +248,12 @@ fn begin_writers(client: &Client, ledger: &Ledger, written: &[Place]) -> Vec<Joi
         return Vec::new();
     }
     let writer = |id| {
-        let host = milena_world::add_host(&format!("writer-{id}"));
+        let host = milena_sim_runtime::add_host(&format!("writer-{id}"));
         let writer = Writer::new(client.clone(), ledger.clone(), id, written.to_vec());
         task::spawn_on(host, OneThread(Box::pin(writer.run())))
     };
     let mut running: Vec<_> = (0..transactions::IDS).map(writer).collect();
-    let host = milena_world::add_host("committed");
+    let host = milena_sim_runtime::add_host("committed");
     running.push(task::spawn_on(host, transactions::read(client.clone(), ledger.clone(), written.to_vec())));
     running
 }

@@ -7,7 +7,7 @@
 //! | those that every configuration names, until `kraft.version` is raised, and from then on as above | few |
 
 use milena_protocol::NodeId;
-use milena_world::Random;
+use milena_sim_runtime::Random;
 
 use crate::Flaw;
 use crate::disk::{self, DATA};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource};
 use milena_client::{AcknowledgeType, Acquired, Admin, ShareConsumer};
 use milena_protocol::{PartitionIndex, Uuid};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::{Instant, sleep};
 
 use crate::clients::Client;

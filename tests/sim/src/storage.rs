@@ -4,7 +4,7 @@
 //! isolation levels, and an administrator changes it. All of them use only the wire protocol and report to the [`Model`], which
 //! knows which records may be missing. After the faults, [`verify`] reads every replica in full.
 
-use milena_world::{Random, task};
+use milena_sim_runtime::{Random, task};
 use tokio::task::JoinHandle;
 
 use crate::clients::Client;
@@ -43,7 +43,7 @@ impl Workload {
         if self.topics.is_empty() {
             return Vec::new();
         }
-        let host = milena_world::add_host("storage-clients");
+        let host = milena_sim_runtime::add_host("storage-clients");
         let spawn = |future| task::spawn_on(host, OneThread(future));
         let mut seeds = Random::new(client.seed ^ 0x5709);
         let mut random = || Random::new(seeds.draw());

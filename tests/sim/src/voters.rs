@@ -13,7 +13,7 @@ use milena_protocol::messages::add_raft_voter::Listener;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateFeaturesRequest};
 use milena_protocol::{ErrorCode, NodeId};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

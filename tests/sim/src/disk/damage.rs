@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use milena_protocol::records::{BATCH_HEADER_BYTES, batches};
+use milena_sim_runtime::Random;
 use milena_storage::{Disk, MemDisk, Open};
-use milena_world::Random;
 
 use super::{folder, segments_of};
 use crate::counters::count;

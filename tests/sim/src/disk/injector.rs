@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use libc::{EIO, EMFILE, ENOSPC};
 use milena_protocol::NodeId;
-use milena_world::{Random, task};
+use milena_sim_runtime::{Random, task};
 
 use super::SECOND;
 use crate::blocking;

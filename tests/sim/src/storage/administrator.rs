@@ -9,7 +9,7 @@ use milena_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, Alte
 use milena_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use milena_protocol::messages::{AlterReplicaLogDirsRequest, DeleteRecordsRequest};
 use milena_protocol::{NodeId, PartitionIndex};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::sleep;
 
 use super::Workload;

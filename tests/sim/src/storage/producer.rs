@@ -12,7 +12,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Records, TopicId};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::{Instant, sleep};
 
 use super::fetched::RecordId;

@@ -7,7 +7,7 @@ use milena_client::Admin;
 use milena_protocol::messages::ListOffsetsRequest;
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::{ErrorCode, NodeId, TopicId};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::timeout;
 
 use super::Workload;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use milena_client::Admin;
 use milena_client::admin::NewTopic;
 use milena_protocol::{NodeId, TopicId};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 
 use crate::features::{Feature, Features};
 

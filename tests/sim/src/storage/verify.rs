@@ -13,7 +13,7 @@ use std::time::Duration;
 use milena_broker::inspect::Replica;
 use milena_client::Admin;
 use milena_protocol::{NodeId, TopicId};
-use milena_world::Random;
+use milena_sim_runtime::Random;
 use tokio::time::{Instant, sleep};
 
 use super::fetched::{Fetch, RecordId};

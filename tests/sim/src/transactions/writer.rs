@@ -19,7 +19,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_world::{Random, task};
+use milena_sim_runtime::{Random, task};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 

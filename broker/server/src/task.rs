@@ -22,7 +22,7 @@ pub(crate) use tokio::{
 };
 
 #[cfg(feature = "simulation")]
-pub(crate) use milena_world::task::{block_beside_others, block_in_place, spawn, spawn_blocking};
+pub(crate) use milena_sim_runtime::task::{block_beside_others, block_in_place, spawn, spawn_blocking};
 
 /// [`block_in_place`] for work whose results other tasks see before it returns. The simulation lets those run meanwhile.
 #[cfg(not(feature = "simulation"))]

@@ -29,8 +29,8 @@ install "$binary" "$tree/bin/milena"
 strip "$tree/bin/milena"
 link_tools "$tree/bin"
 sed 's|/var/lib/milena/data|./data|' "$here/server.properties" > "$tree/config/server.properties"
-(cd "$here/.." && packages/sbom.py milena-tools) > "$tree/sbom.cdx.json"
-cp "$here/milena.service" "$here/../LICENSE" "$here/../README.md" "$here/../CHANGELOG.md" "$tree"
+(cd "$here/../.." && packaging/linux/sbom.py milena-tools) > "$tree/sbom.cdx.json"
+cp "$here/milena.service" "$here/../../LICENSE" "$here/../../README.md" "$here/../../CHANGELOG.md" "$tree"
 tar -C "$work" --owner=0 --group=0 --sort=name -czf "$target/milena-$version-linux-$architecture.tar.gz" "milena-$version"
 
 root=$work/deb
@@ -38,8 +38,8 @@ mkdir -p "$root"/{DEBIAN,usr/bin,usr/lib/systemd/system,etc/milena,usr/share/doc
 cp -P "$tree/bin/"* "$root/usr/bin"
 install -m 644 "$here/milena.service" "$root/usr/lib/systemd/system"
 install -m 644 "$here/server.properties" "$root/etc/milena"
-install -m 644 "$tree/sbom.cdx.json" "$here/../README.md" "$here/../CHANGELOG.md" "$root/usr/share/doc/milena"
-install -m 644 "$here/../LICENSE" "$root/usr/share/doc/milena/copyright"
+install -m 644 "$tree/sbom.cdx.json" "$here/../../README.md" "$here/../../CHANGELOG.md" "$root/usr/share/doc/milena"
+install -m 644 "$here/../../LICENSE" "$root/usr/share/doc/milena/copyright"
 echo /etc/milena/server.properties > "$root/DEBIAN/conffiles"
 cat > "$root/DEBIAN/control" << END
 Package: milena

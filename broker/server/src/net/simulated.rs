@@ -4,7 +4,7 @@ use std::io;
 use std::task::{Context, Poll};
 
 use milena_protocol::FileSlice;
-pub(crate) use milena_world::net::{TcpListener, TcpStream, lookup_host};
+pub(crate) use milena_sim_runtime::net::{TcpListener, TcpStream, lookup_host};
 
 use super::SocketOptions;
 

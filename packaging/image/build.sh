@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Builds the image of images/rootfs.sh without Docker.
+# Builds the image of packaging/image/rootfs.sh without Docker.
 # Usage: build.sh BINARY ARCHIVE NAME:TAG
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 
 binary=$1 archive=$2 reference=$3
-"$here/../tests/kubernetes/packages.sh" skopeo umoci busybox-static bash-static ca-certificates
+"$here/../../hack/kubernetes/packages.sh" skopeo umoci busybox-static bash-static ca-certificates
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 "$here/rootfs.sh" "$work/rootfs" "$binary"

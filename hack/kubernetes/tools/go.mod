@@ -1,4 +1,4 @@
-module milena.dev/tests/kubernetes/tools
+module milena.dev/hack/kubernetes/tools
 
 go 1.26
 

@@ -396,5 +396,5 @@ fn a_controller_is_told_by_its_address_among_the_voters() {
 
 mod kafka;
 mod logins;
-#[path = "../../../tests/reference/verdicts.rs"]
+#[path = "../../../../tests/reference/verdicts.rs"]
 mod verdicts;

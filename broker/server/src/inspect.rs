@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use bytestring::ByteString;
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use milena_world::{HostId, task};
+use milena_sim_runtime::{HostId, task};
 
 use crate::broker::Broker;
 pub use crate::partition::skip_truncation;

@@ -236,7 +236,7 @@ Another picture, and who owns what:      kubectl -n $namespace scale deployment/
 More partitions:                         kubectl -n $namespace patch kafkatopic truck-gps --type merge -p '{"spec":{"partitions":12}}'
 The broker comes back with its data:     kubectl -n $namespace delete pod demo-broker-0
 Clients in the cluster connect to:       $bootstrap
-A client on this machine:                tests/kubernetes/inside.sh kcat -b $bootstrap -L
+A client on this machine:                hack/kubernetes/inside.sh kcat -b $bootstrap -L
 
 make kubernetes-down ends it all.
 TEXT

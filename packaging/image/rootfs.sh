@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 
 root=$1 binary=$2
 busybox=$(command -v busybox) bash=$(command -v bash-static)
-"$here/../tests/kubernetes/rootfs.sh" "$root" 1000 "$binary=/usr/bin/milena" "$busybox=/bin/busybox" "$bash=/bin/bash"
+"$here/../../hack/kubernetes/rootfs.sh" "$root" 1000 "$binary=/usr/bin/milena" "$busybox=/bin/busybox" "$bash=/bin/bash"
 cp -R "$here/kafka/." "$root"
 
 for applet in $("$busybox" --list); do
@@ -29,7 +29,7 @@ for folder in usr/bin opt/kafka/bin opt/bitnami/kafka/bin kafka/bin; do
 done
 
 mkdir -p "$root/usr/share/doc/milena"
-(cd "$here/.." && packages/sbom.py milena-tools) > "$root/usr/share/doc/milena/sbom.cdx.json"
+(cd "$here/../.." && packaging/linux/sbom.py milena-tools) > "$root/usr/share/doc/milena/sbom.cdx.json"
 
 # Whoever runs the broker belongs to the group 0: user 1000 here, any user on OpenShift, 1001 with Bitnami's volumes.
 mkdir -p "$root"/{home/appuser,var/lib/kafka/data,etc/kafka/secrets,bitnami/kafka/data,mnt/shared/config,opt/kafka/config,usr/sbin}

@@ -15,7 +15,7 @@ for name in milena milena-operator; do strip --strip-debug -o "$work/$name" "$bi
 
 mkdir -p "$archives"
 for package in milena-tools milena-operator; do
-  (cd "$here/../.." && packages/sbom.py "$package") > "$work/$package.json"
+  (cd "$here/../.." && packaging/linux/sbom.py "$package") > "$work/$package.json"
 done
 sbom=/usr/share/doc/milena/sbom.cdx.json
 image() { "$here/image.sh" "localhost/$1:dev" "$archives/$1.tar" 10001 "${@:2}" -- "/usr/bin/$1"; }
@@ -26,7 +26,7 @@ image milena-operator "$work/milena-operator=/usr/bin/milena-operator" "$work/mi
 image truck-gps "$work/truck-gps=/usr/bin/truck-gps"
 if [[ ${3:-} == all ]]; then
   version=$("$work/milena" version | cut -d ' ' -f 2)
-  "$here/../../images/build.sh" "$work/milena" "$archives/kafka.tar" "localhost/milena/kafka:$version"
+  "$here/../../packaging/image/build.sh" "$work/milena" "$archives/kafka.tar" "localhost/milena/kafka:$version"
   say "image for compose files and tests: $archives/kafka.tar"
 fi
 say "images: $archives/{milena-broker,milena-operator,truck-gps}.tar"
