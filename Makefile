@@ -109,7 +109,7 @@ KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=10
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		cargo test --release --locked -p milena-broker --lib partitions::tests::model
+		cargo test --release --locked -p milena-broker --lib replica::registry::tests::model
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"

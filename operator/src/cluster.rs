@@ -5,33 +5,13 @@
 //! next pass.
 
 pub(crate) mod apply;
-pub(crate) mod build;
 pub(crate) mod certificates;
-mod certify;
-mod claims;
-mod disks;
-pub(crate) mod encryption;
-mod evict;
-mod forbidden;
-mod grow;
-pub(crate) mod layout;
-mod leaving;
-mod leftovers;
-mod nodes;
-mod observe;
-mod outside;
-mod plan;
-mod quorum;
-mod reach;
-mod realise;
-mod refill;
-mod roll;
-mod shrink;
+pub(crate) mod observe;
+pub(crate) mod plan;
+mod reconcile;
+pub(crate) mod resources;
 mod status;
-mod step;
 pub(crate) mod validate;
-pub(crate) mod view;
-pub(crate) mod zone;
 
 use std::time::Duration;
 
@@ -40,12 +20,14 @@ use kube::ResourceExt;
 use thiserror::Error;
 
 use self::apply::ApplyError;
-use self::build::Manifest;
-use self::grow::Growth;
+use self::apply::pvcs;
 use self::observe::ObservedCluster;
-use self::outside::Addresses;
-use self::roll::Roll;
-pub(crate) use self::roll::is_ready;
+use self::plan::external_access::Addresses;
+use self::plan::roll;
+use self::plan::roll::Roll;
+pub(crate) use self::plan::roll::is_ready;
+use self::plan::scale_up::Growth;
+use self::resources::Manifest;
 use self::validate::{Refusal, ValidatedCluster};
 use crate::conditions::{self, Outlook};
 use crate::crd::{CertificateStatus, ClusterStatus, KafkaCluster, Leaving, Plan};
@@ -134,7 +116,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<A
     let validated = validate::validate(&cluster, &operator.options.broker_image, layout);
     let finding = match validated.and_then(|validated| may_take_up(validated, &observed)) {
         Err(refusal) => refused(operator, &refusal, &cluster, &observed).await,
-        Ok(validated) => realise::realise(operator, &cluster, validated, &observed).await,
+        Ok(validated) => reconcile::realise(operator, &cluster, validated, &observed).await,
     };
     let again = finding.again;
     let outlook = finding.outlook.clone();
@@ -162,9 +144,9 @@ async fn refused(
 ) -> Finding {
     let outlook = Outlook::refused(refusal.reason(), refusal.to_string());
     let cluster_id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
-    let kept = claims::keep(&operator.client, cluster, observed).await;
+    let kept = pvcs::keep(&operator.client, cluster, observed).await;
     let budgets = keep_budgets(operator, cluster, observed).await;
-    let certified = certify::keep(operator, cluster, observed).await;
+    let certified = certificates::reconcile::keep(operator, cluster, observed).await;
     let again = kept.and(budgets).and_then(|again| Ok(again.within(certified?))).unwrap_or_else(|error| {
         let (name, namespace) = (cluster.name_any(), cluster.namespace());
         tracing::warn!(name, namespace, %error, "what a refused spec leaves to do was not done");
@@ -186,11 +168,11 @@ async fn keep_budgets(
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let pods = roll::pods(observed).unwrap_or_default();
     let view =
-        realise::ask(operator, &key, observed.replicas(Role::Broker), &pods).await.and_then(Result::ok);
+        reconcile::ask(operator, &key, observed.replicas(Role::Broker), &pods).await.and_then(Result::ok);
     let budget = roll::budget(view.as_ref(), &pods, &Roll::Settled, false);
     let uid = cluster.uid().unwrap_or_default();
     for role in observed.stateful_sets.keys() {
-        let manifest = build::disruption_budget((&key, &uid), *role, budget);
+        let manifest = resources::disruption_budget((&key, &uid), *role, budget);
         apply_one(operator, &key, observed, &manifest).await?;
     }
     let is_calm = view.is_some_and(|view| view.spares_any());
@@ -215,7 +197,7 @@ fn status_of(cluster: &KafkaCluster, observed: &ObservedCluster, finding: Findin
         conditions,
         cluster_id: finding.cluster_id,
         listeners: finding.validated.as_ref().map_or(before.listeners, |cluster| {
-            build::bootstrap_servers(cluster, &Addresses::of(cluster, observed))
+            resources::bootstrap_servers(cluster, &Addresses::of(cluster, observed))
         }),
         label_selector: Some(selector.join(",")),
         leaving: if finding.growth.is_some() { finding.leaving } else { before.leaving },

@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Security};
 
-use crate::authority::Authority;
+use crate::ca::Authority;
 use crate::cluster::certificates::{files, plan};
 use crate::names::{ClusterKey, MANAGER};
 

@@ -21,13 +21,12 @@
 //! And in its own namespace: leases of coordination.k8s.io, create; the one of its release, get and update; its own Deployment, get.
 //! What a cluster owns goes with it, volumes by the StatefulSet's retention policy.
 
-mod authority;
+mod ca;
 mod cache;
 mod cli;
 mod cluster;
 mod conditions;
 mod crd;
-mod farewell;
 mod finalizer;
 mod http;
 mod kafka;
@@ -40,6 +39,7 @@ mod queue;
 mod replicas;
 mod report;
 mod run;
+mod shutdown;
 mod topic;
 mod uninstall;
 mod user;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_client::admin::TopicPartition;
 use milena_protocol::{ByteString, NodeId};
 
-use crate::cluster::view::{BrokerView, PartitionView};
+use crate::cluster::observe::kafka::{BrokerView, PartitionView};
 
 /// The replicas that partitions shall have, the preferred leader first.
 pub(crate) type Assignments = BTreeMap<TopicPartition, Vec<NodeId>>;

@@ -19,8 +19,7 @@ use tokio_util::task::TaskTracker;
 use crate::cache::{Queues, Watches};
 use crate::cli::RunOptions;
 use crate::cluster::apply::Normalised;
-use crate::cluster::zone;
-use crate::farewell;
+use crate::cluster::apply::zone;
 use crate::http::{self, Readiness};
 use crate::kafka::Sessions;
 use crate::lease::Candidate;
@@ -28,6 +27,7 @@ use crate::metrics::Metrics;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::Operator;
 use crate::queue::Again;
+use crate::shutdown;
 use crate::{cluster, topic, user};
 
 /// Clusters worked on at a time, and clusters whose topics or users are worked on at a time.
@@ -76,7 +76,7 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     };
     let (client, options) = (process.client.clone(), process.options.clone());
     process.end().await;
-    farewell::say(&client, &options).await;
+    shutdown::say(&client, &options).await;
     candidate.release().await;
     outcome
 }

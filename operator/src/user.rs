@@ -3,6 +3,7 @@
 //! What a resource is about to write to the cluster is noted in its status first. Its part in the pass ends there, and the pass that
 //! the noted status brings about goes on: the caches never lack what was written.
 
+mod acl;
 mod apply;
 mod certificate;
 mod issuer;
@@ -10,8 +11,7 @@ mod member;
 mod observe;
 mod password;
 mod plan;
-mod refusal;
-mod rule;
+mod rejection;
 mod secret;
 mod status;
 mod validate;

@@ -10,7 +10,7 @@ use milena_tests::{Flavor, IdentityProvider, TestBroker, eventually, frame};
 use serde_json::{Value, json};
 
 use crate::PATIENCE;
-use crate::logins::{SASL_AUTHENTICATION_FAILED, ask, authenticate, handshake};
+use crate::authentication::{SASL_AUTHENTICATION_FAILED, ask, authenticate, handshake};
 
 const REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";

@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-mod access;
 mod access_tokens;
+mod acls;
 mod audit;
+mod authentication;
 mod configs;
 mod connections;
 mod controllers;
@@ -16,12 +17,11 @@ mod directory;
 mod disk_full;
 mod environments;
 mod features;
-mod first_users;
 mod formats;
 mod groups;
 mod handover;
 mod hostile;
-mod logins;
+mod initial_users;
 mod machine;
 mod metrics;
 mod modern_groups;

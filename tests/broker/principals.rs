@@ -7,7 +7,7 @@ use milena_client::{Connection, Options, Security};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_tests::authority::{Authority, Format};
+use milena_tests::ca::{Authority, Format};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker};
 use tempfile::TempDir;

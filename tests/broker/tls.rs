@@ -8,7 +8,7 @@ use std::path::Path;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Connection, Options, Security};
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest};
-use milena_tests::authority::{Authority, Format, Issued, PASSWORD};
+use milena_tests::ca::{Authority, Format, Issued, PASSWORD};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 use tempfile::TempDir;

@@ -15,7 +15,7 @@ use milena_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeaders
 use milena_tests::{Dice, Network, Node, Process, SmallDisk, TestCluster, eventually, within};
 
 use crate::clients::Told;
-use crate::cuts::{Cable, Cut, cables};
+use crate::network_partitions::{Cable, Cut, cables};
 use crate::{PATIENCE, TOPIC};
 
 mod race;

@@ -17,19 +17,19 @@ use std::time::{Duration, Instant};
 
 use clients::{Clients, Ends, PROGRAMS, Scene};
 use faults::{Chaos, REPLICAS};
-use figures::Figures;
 use history::Event;
 use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use milena_tests::{Dice, Flavor, Network, Node, Role, SmallDisk, TestCluster, within};
+use statistics::Figures;
 use transactions::Transactors;
 
 mod clients;
-mod cuts;
 mod faults;
-mod figures;
 mod history;
+mod network_partitions;
 mod program;
+mod statistics;
 mod transactions;
 mod verdict;
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use milena_tests::authority::{Authority, Format, PASSWORD};
+use milena_tests::ca::{Authority, Format, PASSWORD};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, java, paths};
 use serde_json::json;

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
+mod authentication;
 mod decided;
 mod dirs;
 mod failing;
+mod failover;
 mod leaders;
-mod life;
 mod limits;
-mod logins;
 mod members;
 mod mixed;
 mod moves;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use milena_client::admin::NewTopic;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
-use milena_tests::authority::{Authority, Format};
+use milena_tests::ca::{Authority, Format};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 use tempfile::TempDir;

@@ -8,7 +8,7 @@ use milena_protocol::{PartitionIndex, Timestamp};
 use milena_tests::ports::free_port;
 use milena_tests::{Process, paths};
 
-use crate::stage::{Stage, record};
+use crate::fixture::{Stage, record};
 
 /// Must stay text wherever it is shown.
 const MARKUP: &str =

@@ -4,7 +4,7 @@ use milena_protocol::records::Compression;
 use milena_protocol::{NodeId, PartitionIndex};
 use serde_json::json;
 
-use crate::stage::{Stage, WRITES, column, record};
+use crate::fixture::{Stage, WRITES, column, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn figures_moves_and_failures_of_other_brokers_are_shown() {

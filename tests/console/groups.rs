@@ -6,7 +6,7 @@ use milena_protocol::records::Compression;
 use milena_protocol::{PartitionIndex, Uuid};
 use serde_json::json;
 
-use crate::stage::{Stage, WRITES, column, record};
+use crate::fixture::{Stage, WRITES, column, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partition_on_its_way_to_another_member_is_shown() {

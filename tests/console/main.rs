@@ -4,10 +4,10 @@
 
 mod browser;
 mod cluster;
+mod fixture;
 mod groups;
+mod permissions;
 mod records;
-mod rights;
-mod stage;
 mod storage;
 
 use std::time::Duration;

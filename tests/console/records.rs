@@ -6,7 +6,7 @@ use milena_protocol::records::Compression;
 use milena_tests::transactional;
 use serde_json::{Value, json};
 
-use crate::stage::{Stage, Visitor, WRITES, column, record};
+use crate::fixture::{Stage, Visitor, WRITES, column, record};
 
 /// The values of all pages of a search, as numbers.
 fn all_pages(visitor: &Visitor, search: &str) -> Vec<i64> {

@@ -7,7 +7,7 @@ use milena_tests::SmallDisk;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::stage::{Stage, Visitor};
+use crate::fixture::{Stage, Visitor};
 
 fn await_problem(visitor: &Visitor, text: &str, is_shown: bool) {
     visitor.data_with("", |page| page["problems"].to_string().contains(text) == is_shown);

@@ -19,7 +19,7 @@ use milena_protocol::{ByteString, ErrorCode, Request, Uuid, frames};
 use milena_tests::{Dice, Flavor, eventually, frame};
 
 use crate::differences::Exchange;
-use crate::parked::Parked;
+use crate::pending::Parked;
 use crate::side::{Answer, Side};
 use crate::{groups, text};
 

@@ -19,7 +19,7 @@ mod differences;
 mod groups;
 mod leaders;
 mod lockstep;
-mod parked;
+mod pending;
 mod records;
 mod sessions;
 mod side;

@@ -9,7 +9,7 @@ use milena_protocol::{Request, Uuid, frames};
 use milena_tests::{Flavor, TestBroker, frame};
 
 use crate::sessions::Session;
-use crate::{parked, transactions};
+use crate::{pending, transactions};
 
 /// Settings of both brokers.
 const SETTINGS: &[(&str, &str)] = &[
@@ -185,7 +185,7 @@ impl Side {
 
     /// What has arrived for the client in `slot`: nothing yet, a closed connection, or an answer.
     pub(crate) fn arrived(&mut self, slot: usize) -> Option<Option<Bytes>> {
-        match parked::poll(self.clients.get_mut(&slot)?) {
+        match pending::poll(self.clients.get_mut(&slot)?) {
             Ok(None) => None,
             Ok(Some(frame)) => Some(Some(frame)),
             Err(_) => {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 mod cases;
 mod damage;
+mod fixture;
 mod outcome;
-mod scene;
 mod table;
 mod undecided;
 mod volume;

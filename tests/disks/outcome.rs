@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_tests::{Node, ReadRecord, within};
 
-use crate::scene::{Acknowledged, BROKERS, DAMAGED, Scene, partitions};
+use crate::fixture::{Acknowledged, BROKERS, DAMAGED, Scene, partitions};
 
 /// How long partitions may take to find a leader and all their replicas. What has not come to rest by then counts as it is.
 const REST: Duration = Duration::from_secs(45);

@@ -10,8 +10,8 @@ use std::thread;
 use milena_tests::Flavor;
 
 use crate::cases::Case;
+use crate::fixture;
 use crate::outcome::Outcome;
-use crate::scene;
 
 /// Clusters side by side: they wait most of the time. Those of Apache Kafka need more memory and processor.
 const AT_ONCE: usize = 8;
@@ -62,7 +62,7 @@ impl Table {
 
     fn run(&self, row: usize, flavor: Flavor) {
         let case = self.cases[row];
-        let outcome = catch_unwind(|| scene::run(case, flavor)).ok();
+        let outcome = catch_unwind(|| fixture::run(case, flavor)).ok();
         let told = outcome.as_ref().map_or("could not go on".to_owned(), ToString::to_string);
         eprintln!("{flavor:?} | {case} | {told}");
         let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);

@@ -12,7 +12,7 @@ use milena_tests::{Flavor, Node, TestCluster, eventually, within};
 use crate::PATIENCE;
 use crate::cases::{Folder, Way};
 use crate::damage::Damage;
-use crate::scene::{Scene, partitions, topics};
+use crate::fixture::{Scene, partitions, topics};
 
 /// The type of an election that takes any replica.
 const UNCLEAN: i8 = 1;

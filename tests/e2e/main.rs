@@ -4,12 +4,12 @@
 //! operator, install it and take it away.
 
 mod console;
+mod external;
 mod fixture;
 mod kafka;
 mod kubernetes;
 mod load;
 mod operator;
-mod outside;
 mod replicated;
 mod security;
 

@@ -1,7 +1,7 @@
 //! Clusters with certificates in real pods: Secrets that the kubelet mounts, replaced while clients go on and no pod restarts.
 
 use anyhow::{Result, ensure};
-use milena_tests::authority::Authority;
+use milena_tests::ca::Authority;
 
 use crate::fixture::{BROKERS, CLUSTER, Fixture, LIMIT};
 use crate::kafka::Kafka;

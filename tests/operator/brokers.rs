@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::{small, with};
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 fn brokers(count: i32) -> Value {
     with("brokers", json!(count))

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::api::until;
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// The smallest cluster for brokers that speak plain text, as those of tests do.
 pub(crate) fn small() -> Value {

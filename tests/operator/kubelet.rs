@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// Pause between two looks at the pods.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::api::until;
 use crate::cluster::small;
-use crate::stage::Stage;
+use crate::fixture::Stage;
 use crate::user::{may_create, user};
 
 const PATIENCE: Duration = Duration::from_secs(60);

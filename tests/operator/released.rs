@@ -6,7 +6,7 @@ use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
 use crate::api::until;
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// What the operator 0.1.0 made of a cluster `demo` of three brokers, with the UID `uid` in the namespace `ns`.
 const OBJECTS: &str = include_str!("released/0.1.0.json");

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::with;
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// Three brokers, named as the operator names them, that acknowledge what two of them have.
 fn three() -> Result<TestCluster> {

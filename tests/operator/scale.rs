@@ -11,7 +11,7 @@ use milena_tests::{Process, TestBroker};
 use serde_json::json;
 
 use crate::cluster::small;
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// Requests of the test at a time.
 const AT_ONCE: usize = 32;

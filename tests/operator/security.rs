@@ -10,13 +10,13 @@ use anyhow::{Context as _, Result, ensure};
 use kube::ResourceExt;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
-use milena_tests::authority::Authority;
+use milena_tests::ca::Authority;
 use serde_json::{Value, json};
 
 use crate::api::{resource, until};
+use crate::fixture::Stage;
 use crate::kubelet::{Kubelet, Network, text};
 use crate::released;
-use crate::stage::Stage;
 use crate::user::user;
 
 const BROKERS: usize = 3;

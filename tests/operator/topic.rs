@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::small;
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// A topic of the cluster `demo`.
 fn topic(partitions: i32) -> Value {

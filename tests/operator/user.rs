@@ -10,7 +10,7 @@ use milena_client::admin::{AccessRule, NewTopic, PasswordChange, Quotas};
 use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::ErrorCode;
-use milena_tests::authority::{Authority, Format};
+use milena_tests::ca::{Authority, Format};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, java, paths};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::api::until;
 use crate::cluster::{small, with};
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");

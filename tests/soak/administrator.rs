@@ -8,7 +8,7 @@ use milena_tests::Dice;
 
 use crate::client::Client;
 use crate::events::Event;
-use crate::world::World;
+use crate::topics::World;
 use crate::writer::Scene;
 
 /// Pause between two looks at the progress of the writers.

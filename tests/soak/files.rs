@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use milena_tests::{Dice, dump};
 
-use crate::world;
+use crate::topics;
 
 /// Whether the data directory, or the folder of a partition, has an entry whose name `is_wanted`.
 pub(crate) fn any(data: &Path, is_wanted: impl Fn(&str) -> bool + Copy) -> bool {
@@ -106,5 +106,5 @@ fn has_log(folder: &Path) -> bool {
 
 fn has_holes(folder: &Path) -> bool {
     let name = folder.file_name().unwrap().to_string_lossy();
-    name.rsplit_once('-').is_some_and(|(topic, _)| world::has_holes(topic))
+    name.rsplit_once('-').is_some_and(|(topic, _)| topics::has_holes(topic))
 }

@@ -12,18 +12,18 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use life::Life;
+use stages::Life;
 
 mod administrator;
 mod client;
 mod content;
 mod ending;
 mod events;
+mod external_producers;
 mod files;
 mod ledger;
-mod life;
-mod outside;
-mod world;
+mod stages;
+mod topics;
 mod writer;
 
 /// How long any step may take on a busy machine.

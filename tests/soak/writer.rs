@@ -16,7 +16,7 @@ use crate::client::{Client, Place, now_ms};
 use crate::content::{self, Content};
 use crate::events::{Event, Events};
 use crate::ledger::{Ledger, Ticket};
-use crate::world::World;
+use crate::topics::World;
 
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];

@@ -10,9 +10,9 @@ use milena_tests::{Flavor, TestBroker};
 
 mod acls;
 mod calls;
+mod commands;
 mod delegation_tokens;
 mod members;
-mod own;
 mod security_page;
 mod sides;
 mod state;

@@ -13,7 +13,7 @@ use milena_client::{Connection, Options, Security};
 use milena_protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::{AlterUserScramCredentialsRequest, CreateAclsRequest};
-use milena_tests::authority::{Authority, Issued};
+use milena_tests::ca::{Authority, Issued};
 use milena_tests::{frame, within};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use milena_core::config::effect::{self, Effect};
 use milena_core::config::{broker, topic};
 use milena_protocol::{NodeId, STRING_BYTES_MAX};
@@ -12,7 +12,7 @@ use crate::failure::{Failure, all_done};
 use crate::form::Forms;
 use crate::page::{Page, Part, link, table};
 use crate::route::Done;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Configuration {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use crate::failure::Failure;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 use crate::{Console, text};
 
 mod avro;

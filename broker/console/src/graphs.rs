@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::Page;
 use crate::series::{self, STEP_SECONDS, Series};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 use crate::{Sample, View};
 
 /// Two samples, and the time between them.

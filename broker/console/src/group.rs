@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use milena_client::admin::{GroupDescription, OffsetSpec};
-use milena_core::access::{Kind, Operation};
+use milena_core::acl::{Kind, Operation};
 use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::form::{Forms, confirmation};
 use crate::page::{Page, Part, link, number, table, topic_link};
 use crate::route::Done;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 /// Topics of a group that get a graph: those with the largest lag.
 const CHARTS_MAX: usize = 12;

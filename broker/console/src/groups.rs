@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
-use milena_core::access::Kind;
+use milena_core::acl::Kind;
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, Part, link, number, table};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const SORTS: [&str; 2] = ["id", "lag"];
 

@@ -18,6 +18,7 @@ use axum::{Router, middleware};
 use milena_client::Admin;
 use milena_protocol::NodeId;
 
+mod acls;
 mod chart;
 mod configuration;
 mod decode;
@@ -36,19 +37,18 @@ mod quotas;
 mod records;
 mod reset;
 mod route;
-mod rules;
 mod series;
 mod server;
 mod sessions;
-mod survey;
+mod stats;
 mod text;
 mod topic;
 mod topics;
 mod transactions;
 mod unavailable;
+mod user;
 mod users;
 mod view;
-mod visitor;
 
 pub use decode::Registry;
 use route::{change, file, page};
@@ -78,7 +78,7 @@ struct Console {
     settings: Settings,
     view: Box<dyn View>,
     sessions: sessions::Sessions,
-    surveys: survey::Surveys,
+    surveys: stats::Surveys,
     history: graphs::History,
     turns: records::Turns,
 }
@@ -132,8 +132,8 @@ fn router(console: Arc<Console>) -> Router {
         .route("/configuration", page(configuration::show).merge(change(configuration::set)))
         .route("/users", page(users::show).merge(change(users::set)))
         .route("/delete-user", change(users::delete))
-        .route("/rules", page(rules::show).merge(change(rules::add)))
-        .route("/delete-rule", change(rules::delete))
+        .route("/rules", page(acls::show).merge(change(acls::add)))
+        .route("/delete-rule", change(acls::delete))
         .route("/quotas", page(quotas::show).merge(change(quotas::set)))
         .route("/login", get(login::show).post(login::log_in))
         .route("/logout", post(login::log_out))

@@ -1,7 +1,7 @@
 //! Partitions whose replicas are moving to other brokers, and how much is copied.
 
 use maud::{Markup, html};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use milena_protocol::NodeId;
 use serde::Serialize;
 
@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, Part, number, table, topic_link};
 use crate::text::{list, size};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Moves {

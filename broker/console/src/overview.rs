@@ -15,10 +15,10 @@ use crate::chart::Chart;
 use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, link, number, table};
-use crate::survey::Disk;
+use crate::stats::Disk;
 use crate::text::{counted, size};
 use crate::unavailable;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 mod problems;
 

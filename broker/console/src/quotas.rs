@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use milena_core::quota::Kind;
 use milena_core::quota::limits::{CLIENT_ID, IP, USER};
 use serde::Serialize;
@@ -12,7 +12,7 @@ use crate::failure::{Failure, all_done};
 use crate::form::Forms;
 use crate::page::{Page, Part, link, number, table};
 use crate::route::Done;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const ENTITY_TYPES: [&str; 3] = [USER, CLIENT_ID, IP];
 const KEYS: [&str; 5] = [

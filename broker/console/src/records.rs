@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::page::link;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 pub(crate) mod export;
 mod lines;

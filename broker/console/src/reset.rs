@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use milena_client::admin::{OffsetSpec, TopicPartition};
-use milena_core::access::{Kind, Operation};
+use milena_core::acl::{Kind, Operation};
 use milena_protocol::PartitionIndex;
 use serde::Serialize;
 
@@ -15,7 +15,7 @@ use crate::page::{Page, Part, link, number, table};
 use crate::records::offsets;
 use crate::route::Done;
 use crate::text::counted;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const TARGETS: [&str; 5] = ["earliest", "latest", "time", "offset", "shift"];
 const IS_ACTIVE: &str = "The group has members. Stop its consumers before you reset its offsets.";

@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::fields::has_type;
 use crate::form::Forms;
 use crate::page::{Page, frame, link};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 pub(crate) const READ_ONLY: &str = "This console has no logins, so it only reads. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
 /// The body of a change, an imported file included.

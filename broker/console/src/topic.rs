@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use milena_client::admin::OffsetSpec;
-use milena_core::access::{Kind, Operation};
+use milena_core::acl::{Kind, Operation};
 use milena_protocol::NodeId;
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ use crate::form::Forms;
 use crate::page::{Page, Part, ROWS_MAX, link, number, table};
 use crate::text::{list, size};
 use crate::unavailable::{self, UnavailableReplica};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 pub(crate) mod changes;
 

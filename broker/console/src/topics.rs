@@ -11,7 +11,7 @@ use crate::form::Forms;
 use crate::overview::is_whole;
 use crate::page::{Page, Part, link, number, table, topic_link};
 use crate::text::{amount, counted, size};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const SORTS: [&str; 5] = ["name", "size", "rate", "partitions", "health"];
 

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use milena_client::Refused;
-use milena_core::access::Kind;
+use milena_core::acl::Kind;
 use milena_core::transaction::State;
 use milena_protocol::messages::describe_transactions::TransactionState;
 use milena_protocol::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, Part, number, table, topic_link};
 use crate::text::{list, moment};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const RUNNING: [&str; 3] = [State::Ongoing.name(), State::PrepareCommit.name(), State::PrepareAbort.name()];
 

@@ -8,7 +8,7 @@ use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::NodeId;
 use serde::Serialize;
 
-use crate::survey::PartitionFigures;
+use crate::stats::PartitionFigures;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct UnavailableReplica {

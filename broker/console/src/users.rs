@@ -4,14 +4,14 @@ use maud::{Markup, html};
 use milena_client::admin::PasswordChange;
 use milena_client::security::Mechanism;
 use milena_client::security::scram::{Hash, ITERATIONS_MIN, SaltedPassword};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use serde::Serialize;
 
 use crate::failure::{Failure, all_done};
 use crate::form::Forms;
 use crate::page::{Page, Part, link, number, table};
 use crate::route::Done;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const MECHANISMS: [&str; 2] = ["SCRAM-SHA-512", "SCRAM-SHA-256"];
 

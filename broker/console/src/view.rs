@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use milena_client::security::jwt::AccessToken;
 use milena_client::security::{Mechanism, SecurityError, Tls};
-use milena_core::access::{Kind, Operation};
+use milena_core::acl::{Kind, Operation};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
 use milena_core::share::{ShareKey, Tally};

@@ -11,6 +11,7 @@ use std::fmt;
 
 pub mod broker;
 pub mod client_metrics;
+pub mod constraints;
 pub mod effect;
 pub mod effective;
 pub mod file;
@@ -19,10 +20,9 @@ mod parse;
 pub mod properties;
 mod protocol;
 pub mod reference;
-pub mod rules;
 mod table;
 pub mod topic;
-pub mod unbuilt;
+pub mod unsupported;
 
 pub(crate) use parse::duration_ms;
 pub use parse::{Value, list};

@@ -43,9 +43,11 @@ use self::mutations::Mutations;
 use self::sessions::Sessions;
 use self::view::View;
 
+mod acls;
 mod activation;
 mod alter_partition;
 mod change;
+mod clean_restart;
 mod client_quotas;
 mod configs;
 mod credentials;
@@ -61,8 +63,6 @@ mod random;
 mod reassignment;
 mod registration;
 mod request;
-mod returning;
-mod rules;
 mod sessions;
 mod settings;
 mod tokens;
@@ -70,6 +70,7 @@ mod topic_names;
 mod topics;
 mod view;
 
+pub use acls::RuleFilter;
 pub use activation::{bootstrap_records, feature_records};
 pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
@@ -78,7 +79,6 @@ pub use request::{
     ForClient, Heartbeat, IncrementalAlterConfigs, OfDirectory, OfTopic, OfTopicId, ProcessGone, Refusal,
     RenewToken, TopicReference, UnregisterBroker, UpdateFeatures,
 };
-pub use rules::RuleFilter;
 pub use settings::Settings;
 pub use topic_names::TopicNames;
 

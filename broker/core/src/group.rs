@@ -24,7 +24,6 @@ mod classic;
 mod deadlines;
 mod describe;
 mod expiry;
-mod foreign;
 mod join;
 mod leave;
 mod member;
@@ -35,6 +34,7 @@ mod rebalance;
 mod record;
 mod request;
 mod settings;
+mod streams;
 mod sync;
 mod table;
 
@@ -48,7 +48,7 @@ pub use settings::GroupSettings;
 use classic::ClassicGroup;
 use deadlines::{Deadlines, Timer};
 use modern::topics::Topics;
-use modern::{classic_members, removal, shared};
+use modern::{classic_members, removal, share_partitions};
 use offsets::Offsets;
 use table::Groups;
 
@@ -170,8 +170,10 @@ impl Machine for Coordinator {
                     modern::patterns::resolved(groups, turn, resolved);
                     Reply::Resolved
                 }
-                Request::AlterStarts(request) => Reply::AlterStarts(shared::alter(groups, turn, request)),
-                Request::Shared(request) => Reply::Shared(shared::step(groups, turn, request)),
+                Request::AlterStarts(request) => {
+                    Reply::AlterStarts(share_partitions::alter(groups, turn, request))
+                }
+                Request::Shared(request) => Reply::Shared(share_partitions::step(groups, turn, request)),
                 Request::Commit(request) => Reply::Commit(offsets::commit(groups, turn, request)),
                 Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, turn.topics, request)),
                 Request::Describe(ids) => Reply::Describe(describe::describe(groups, ids)),
@@ -192,7 +194,7 @@ impl Machine for Coordinator {
                 }
                 Request::TopicsDeleted(topics) => {
                     turn.out.records = offsets.of_deleted(&topics);
-                    shared::topics_deleted(groups, turn, &topics);
+                    share_partitions::topics_deleted(groups, turn, &topics);
                     Reply::TopicsDeleted
                 }
             };

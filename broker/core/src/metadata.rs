@@ -12,9 +12,9 @@ pub mod delta;
 pub mod directory;
 pub mod features;
 mod image;
-mod kept;
 mod loader;
 mod replay;
+mod retained;
 mod snapshot;
 pub mod topic_name;
 

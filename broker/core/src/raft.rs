@@ -44,8 +44,8 @@ mod inbound;
 mod leader;
 mod membership;
 mod message;
-mod newcomer;
 mod peers;
+mod recovering;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -57,8 +57,8 @@ pub use voters::{Address, Endpoint, Voter, VoterHistory, VoterSet};
 use ballot::Ballot;
 use follower::Following;
 use leader::Leadership;
-use newcomer::Newcomer;
 use peers::Peers;
+use recovering::Newcomer;
 
 /// No quorum gets here; it is refused, because no epoch could follow it.
 const EPOCH_NEVER: LeaderEpoch = LeaderEpoch(i32::MAX);

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytestring::ByteString;
 use milena_core::config::broker::server;
+use milena_core::fetch_session::Sessions;
 use milena_core::group::Coordinator;
 use milena_core::lifecycle::State;
 use milena_core::metadata::{ClientQuotas, MetadataImage};
-use milena_core::session::Sessions;
 use milena_core::share::ShareStates;
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::NodeId;
@@ -20,26 +20,26 @@ use milena_storage::{Disk, LazyDisk, LogDirLock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::broker_channel::BrokerChannel;
 use crate::config::{Config, Listener, LiveProperties};
-use crate::connections::Connections;
-use crate::controller_channel::ControllerChannel;
-use crate::controller_registration;
 use crate::coordinator::{self, Coordinators};
-use crate::follower::{Followers, Surroundings};
-use crate::isr_changes::IsrChanges;
-use crate::lifecycle::Lifecycle;
-use crate::memory::{RequestMemory, ResponseMemory};
+use crate::membership::controller_registration;
+use crate::membership::failure_detector::Prober;
+use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
-use crate::partitions::Partitions;
-use crate::prober::Prober;
 use crate::quorum::{self, QuorumHandle};
-use crate::quotas::Quotas;
+use crate::replica::registry::Partitions;
+use crate::replica::throttle::Throttles;
+use crate::replication::alter_partition::IsrChanges;
+use crate::replication::fetcher::{Followers, Surroundings};
+use crate::replication::leader_liveness::Suspects;
 use crate::request::Own;
+use crate::request::connection_limits::Connections;
+use crate::request::memory::{RequestMemory, ResponseMemory};
+use crate::request::quotas::Quotas;
+use crate::rpc::broker_channel::BrokerChannel;
+use crate::rpc::controller_channel::ControllerChannel;
+use crate::runtime::task;
 use crate::share::Shares;
-use crate::suspects::Suspects;
-use crate::task;
-use crate::throttle::Throttles;
 
 /// Memory that large requests in flight may hold together.
 const REQUEST_MEMORY_BYTES: usize = 32 * 1024 * 1024;
@@ -370,7 +370,10 @@ impl ConnectionTables {
 async fn expire_sessions(sessions: &Mutex<Sessions>) {
     const INTERVAL: Duration = Duration::from_secs(60);
     let expire_one = || {
-        sessions.lock().unwrap_or_else(std::sync::PoisonError::into_inner).expire_one(crate::partition::now())
+        sessions
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .expire_one(crate::replica::partition::now())
     };
     loop {
         tokio::time::sleep(INTERVAL).await;

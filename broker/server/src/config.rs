@@ -13,35 +13,36 @@ use anyhow::{Context as _, ensure};
 use bytestring::ByteString;
 use milena_client::security::jaas::Sections;
 use milena_core::config::broker::{quorum, server};
-use milena_core::config::{Properties, rules, unbuilt};
+use milena_core::config::{Properties, constraints, unsupported};
 use milena_core::controller::TopicNames;
 use milena_protocol::NodeId;
 
+use crate::logging::AuditLog;
 use crate::security::{Security, Wanted};
-use crate::telemetry::AuditLog;
 
-mod access;
+mod authorizer;
 mod bitnami;
 mod console;
+pub(crate) mod dialer;
 mod directories;
+mod dynamic;
 mod environment;
-mod first_topics;
-mod first_users;
 mod image;
+mod initial_topics;
+mod initial_users;
 mod limits;
 mod listeners;
-mod live;
 mod roles;
 mod secrets;
 mod source;
 mod voters;
 
-pub(crate) use access::AccessSettings;
+pub(crate) use authorizer::AccessSettings;
 pub use console::ConsoleSettings;
-pub(crate) use first_topics::FirstTopic;
-pub(crate) use first_users::FirstUser;
+pub(crate) use dynamic::LiveProperties;
+pub(crate) use initial_topics::FirstTopic;
+pub(crate) use initial_users::FirstUser;
 pub(crate) use listeners::Listener;
-pub(crate) use live::LiveProperties;
 pub(crate) use roles::Roles;
 pub(crate) use voters::{InitialController, Voters};
 
@@ -110,8 +111,8 @@ impl Config {
         environment: impl Iterator<Item = (String, String)>,
     ) -> anyhow::Result<Self> {
         let given = source::read(file, overrides, environment)?;
-        unbuilt::refuse(&given.properties)?;
-        rules::check(&given.properties)?;
+        unsupported::refuse(&given.properties)?;
+        constraints::check(&given.properties)?;
         let mut properties = given.properties;
         let roles = roles::parse(&properties)?;
         let node_id = node_id(&properties)?;

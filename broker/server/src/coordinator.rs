@@ -23,22 +23,22 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use journal::Journal;
+pub(crate) use context::Surroundings;
+use context::Term;
 pub(crate) use kind::Kind;
 use kind::Settings;
-use led::Led;
-pub(crate) use surroundings::Surroundings;
-use surroundings::Term;
+use leader::Led;
+use log::Journal;
 use task::{CALLS_MAX, Call, Effects, Terms};
 
 pub(crate) use groups::end as end_batch;
 
+mod context;
 mod groups;
-mod journal;
 mod kind;
-mod led;
+mod leader;
+mod log;
 mod shares;
-mod surroundings;
 mod task;
 mod transactions;
 
@@ -249,7 +249,7 @@ impl<K: Kind> Coordinators<K> {
         };
         let run = task::run(journal, terms, received, serves, stop.clone());
         let reached = stop.clone().run_until_cancelled_owned(self.surroundings.clone().reached(index, term));
-        let task = crate::task::keep("coordinator", async move {
+        let task = crate::runtime::task::keep("coordinator", async move {
             if reached.await.is_some() {
                 run.await;
             }
@@ -280,7 +280,10 @@ impl<K: Kind> Coordinators<K> {
         for running in self.table().values() {
             let mut pending = running.deleted_topics.lock().unwrap_or_else(PoisonError::into_inner);
             if pending.is_empty() {
-                crate::task::spawn(remove_state(running.calls.clone(), running.deleted_topics.clone()));
+                crate::runtime::task::spawn(remove_state(
+                    running.calls.clone(),
+                    running.deleted_topics.clone(),
+                ));
             }
             pending.extend(deleted.iter().cloned());
         }

@@ -6,6 +6,9 @@
 //!
 //! Connections have the same time-outs as those of the console.
 
+pub(crate) mod console;
+pub(crate) mod prometheus;
+
 use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv6Addr;
@@ -23,10 +26,10 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use self::prometheus::{Dialect, Ends};
 use crate::broker::Broker;
-use crate::exposition::{self, Dialect, Ends};
 use crate::metrics::Metrics;
-use crate::task;
+use crate::runtime::task;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -146,7 +149,7 @@ async fn ready(State(pages): State<Pages>) -> Response {
 
 async fn metrics(State(pages): State<Pages>, dialect: Dialect) -> Response {
     let broker = pages.broker.get().cloned();
-    match exposition::render(pages.metrics, &pages.ends, broker, dialect).await {
+    match prometheus::render(pages.metrics, &pages.ends, broker, dialect).await {
         Ok(text) => ([(CONTENT_TYPE, OPENMETRICS)], text).into_response(),
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "cannot write metrics");

@@ -11,7 +11,7 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_sim_runtime::{HostId, task};
 
 use crate::broker::Broker;
-pub use crate::partition::skip_truncation;
+pub use crate::replica::partition::skip_truncation;
 
 thread_local! {
     static BROKERS: RefCell<BTreeMap<HostId, Weak<Broker>>> = const { RefCell::new(BTreeMap::new()) };
@@ -81,7 +81,7 @@ impl Sight {
 
     /// The replicas that are here.
     pub fn replicas(&self) -> Vec<Replica> {
-        let replica = |partition: Arc<crate::partition::Partition>| {
+        let replica = |partition: Arc<crate::replica::partition::Partition>| {
             let progress = partition.progress();
             Replica {
                 topic: partition.topic.clone(),

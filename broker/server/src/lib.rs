@@ -12,53 +12,28 @@
 // Standard error may be full or stalled; `telemetry` outlives that.
 #![warn(clippy::print_stderr)]
 
-mod access;
-mod addresses;
 mod api;
-mod audit;
 mod broker;
-mod broker_channel;
-mod cluster_id;
 mod command;
 mod config;
-mod connection;
-mod connections;
-mod console;
-mod controller_channel;
-mod controller_registration;
 mod coordinator;
-mod dispatch;
-mod exchange;
-mod exposition;
-mod first_topics;
-mod follower;
-mod forward;
 mod http;
+mod initial_topics;
 #[cfg(feature = "simulation")]
 pub mod inspect;
-mod isr_changes;
-mod lifecycle;
-mod memory;
+mod logging;
+mod membership;
 mod metrics;
-mod net;
-mod own_client;
-mod partition;
-mod partitions;
-mod peers;
-mod prober;
+mod network;
 mod quorum;
-mod quotas;
+mod replica;
+mod replication;
 mod request;
+mod rpc;
+mod runtime;
 mod security;
-mod server;
-mod session;
 mod share;
 pub mod storage_tool;
-mod suspects;
-mod task;
-mod telemetry;
-mod throttle;
-mod topics;
 mod transactions;
 
 use std::sync::{Arc, OnceLock};
@@ -71,14 +46,19 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::api::dispatch;
 use crate::broker::Broker;
+use crate::http::console;
+use crate::membership::cluster_id;
 use crate::metrics::Metrics;
-use crate::server::Bound;
+use crate::network::listener;
+use crate::network::listener::Bound;
+use crate::runtime::task;
 
 pub use crate::command::command;
 pub use crate::config::{Config, ConsoleSettings};
 pub use crate::http::HttpListen;
-pub use crate::telemetry::{AuditLog, LogFormat, install as install_telemetry};
+pub use crate::logging::{AuditLog, LogFormat, install as install_telemetry};
 
 /// How long an orderly stop waits for requests in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,7 +74,7 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     config.secure()?;
-    let bound = server::bind(&mut config).await?;
+    let bound = listener::bind(&mut config).await?;
     let metrics = Metrics::new(dispatch::advertised().iter().map(|api| (api.key, api.name)));
     let pages = http::Pages { metrics, ends: Arc::default(), broker: Arc::new(OnceLock::new()) };
     let pages_stop = CancellationToken::new();
@@ -118,7 +98,7 @@ pub async fn run(
     pages.broker.set(broker.clone()).ok();
     let (of_controllers, of_clients): (Vec<_>, Vec<_>) = bound.into_iter().partition(Bound::is_controller);
     let (controllers, clients) = (Served::default(), Served::default());
-    server::accept(&broker, of_controllers, &controllers.tasks, &controllers.stop);
+    listener::accept(&broker, of_controllers, &controllers.tasks, &controllers.stop);
     let failure = tokio::select! {
         () = stop() => None,
         failure = serve(&broker, of_clients, &clients, began) => Some(failure),
@@ -152,12 +132,12 @@ async fn serve(broker: &Arc<Broker>, bound: Vec<Bound>, clients: &Served, began:
         return failure;
     }
     tracing::info!(node_id = broker.node_id.0, cluster_id = %broker.cluster_id, "broker started");
-    server::accept(broker, bound, &clients.tasks, &clients.stop);
+    listener::accept(broker, bound, &clients.tasks, &clients.stop);
     console::start(broker, &clients.stop);
-    telemetry::announce();
+    logging::announce();
     if !broker.config.create_topics.is_empty() {
         let broker = broker.clone();
-        task::spawn(async move { first_topics::create(&broker.config).await });
+        task::spawn(async move { initial_topics::create(&broker.config).await });
     }
     broker.failed().await
 }

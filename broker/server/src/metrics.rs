@@ -2,7 +2,7 @@
 //!
 //! Names are stable: `milena_` + noun + unit. What happens on the way of a request costs relaxed additions to atomics
 //! that were made before ([`Requests`], [`Traffic`] of each topic); everything that already is a number somewhere
-//! (offsets, sizes, groups) is read when the page is asked for ([`crate::exposition`]).
+//! (offsets, sizes, groups) is read when the page is asked for ([`crate::http::prometheus`]).
 
 use std::sync::Arc;
 

@@ -27,7 +27,7 @@ use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
-use crate::task;
+use crate::runtime::task;
 use format::LogDir;
 pub(crate) use format::{Directory, random_id as random_directory_id};
 use node::Node;

@@ -14,13 +14,17 @@ use milena_protocol::frames::{self, RequestFrame};
 use milena_protocol::{Encoder, NodeId, Request};
 
 use crate::config::{Config, Listener};
-use crate::session::Session;
+use crate::request::session::Session;
 
+pub(crate) mod connection_limits;
+pub(crate) mod memory;
 mod meter;
-mod turn;
+mod pipeline;
+pub(crate) mod quotas;
+pub(crate) mod session;
 
 pub(crate) use meter::Meter;
-pub(crate) use turn::{Turn, Turns};
+pub(crate) use pipeline::{Turn, Turns};
 
 /// Where a connection came from.
 #[derive(Clone)]

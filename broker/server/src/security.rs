@@ -23,19 +23,19 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::task;
+use crate::runtime::task;
 
 mod access_tokens;
 mod delegation;
-mod exchange;
 mod listener;
-mod logins;
 mod provider;
+mod sasl_config;
+mod sasl_server;
 
 pub(crate) use delegation::{KnownToken, TokenSecrets};
-pub(crate) use exchange::{Accounts, Exchange, Failed, Step};
 use listener::ListenerTls;
-pub(crate) use logins::Logins;
+pub(crate) use sasl_config::Logins;
+pub(crate) use sasl_server::{Accounts, Exchange, Failed, Step};
 
 /// Time between two looks at the files. Kubernetes replaces those of a Secret without a word.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

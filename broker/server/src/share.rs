@@ -15,18 +15,18 @@ use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
-use crate::partition::Partition;
-use crate::partitions::Partitions;
 use crate::quorum::QuorumHandle;
+use crate::replica::partition::Partition;
+use crate::replica::registry::Partitions;
 use crate::request::{Own, RequestContext};
-use crate::task;
+use crate::runtime::task;
 
 mod fetch;
-mod led;
+mod leader;
 mod persister;
 
 pub(crate) use fetch::{Delivery, Fetch};
-use led::Led;
+use leader::Led;
 pub(crate) use persister::Persister;
 
 /// Share partitions of one broker.

@@ -13,7 +13,7 @@ use milena_protocol::{ErrorCode, ProducerId};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::task;
+use crate::runtime::task;
 
 mod markers;
 mod verification;

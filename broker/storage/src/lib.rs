@@ -17,7 +17,7 @@ mod checkpoint;
 mod error;
 mod index;
 mod producers;
-mod run;
+mod run_marker;
 mod segment;
 mod transactions;
 
@@ -30,5 +30,5 @@ pub use log::{
     Placed, ReadLimits, Retention, SegmentSummary, SegmentTimes, TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
-pub use run::{Run, has_earlier_power_loss, machine_has_ended, may_be_snapshot};
+pub use run_marker::{Run, has_earlier_power_loss, machine_has_ended, may_be_snapshot};
 pub use transactions::Marker;

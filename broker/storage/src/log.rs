@@ -33,16 +33,16 @@ use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::{Indexer, Segment};
 use crate::transactions::OpenTransactions;
-use condemned::Condemned;
+use pending_deletes::Condemned;
 
 mod append;
 mod clean;
-mod condemned;
 mod epochs;
 mod flush;
 mod listing;
 mod loss;
 mod open;
+mod pending_deletes;
 mod read;
 mod recover;
 mod replay;

@@ -13,6 +13,7 @@ mod acls;
 mod broker_api_versions;
 mod client_options;
 mod cluster;
+mod commands;
 mod configs;
 mod connect;
 mod console_consumer;
@@ -31,7 +32,6 @@ mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
 mod options;
-mod own;
 mod partitions;
 mod perf;
 mod reader;
@@ -137,7 +137,7 @@ fn is_tool(name: &str) -> bool {
 
 async fn run(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     match name {
-        _ if !is_tool(name) => own::run(name, arguments, out).await,
+        _ if !is_tool(name) => commands::run(name, arguments, out).await,
         "kafka-acls" => acls::run(arguments, out).await,
         "kafka-broker-api-versions" => broker_api_versions::run(arguments, out).await,
         "kafka-cluster" => cluster::run(arguments, out).await,

@@ -1,5 +1,11 @@
 //! Server-side apply of what differs from the cached object, and of nothing else.
 
+pub(crate) mod admin;
+pub(crate) mod evict;
+pub(crate) mod prune;
+pub(crate) mod pvcs;
+pub(crate) mod zone;
+
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
@@ -9,8 +15,8 @@ use kube::{Api, Client};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::build::{CLUSTER_KIND, Kind, Manifest};
-use crate::authority::AuthorityError;
+use super::resources::{CLUSTER_KIND, Kind, Manifest};
+use crate::ca::AuthorityError;
 use crate::names::{ClusterKey, MANAGER};
 use crate::report::told;
 

@@ -4,8 +4,9 @@
 //! holds for the version that was read. A Secret that is not the cluster's own is never touched.
 
 pub(crate) mod names;
-pub(crate) mod others;
 pub(crate) mod plan;
+pub(crate) mod provided;
+pub(crate) mod reconcile;
 mod reports;
 
 use std::collections::BTreeMap;
@@ -18,8 +19,8 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
 use super::apply::{self, ApplyError};
-use super::build::{self, Kind, hash_of};
 use super::observe::ObservedCluster;
+use super::resources::{self, Kind, hash_of};
 use crate::names::{ClusterKey, MANAGER, Role};
 use crate::operator::Operator;
 use crate::report::told;
@@ -124,7 +125,7 @@ async fn write(
         None => {
             let role = if *name == key.pods(Role::Controller) { Role::Controller } else { Role::Broker };
             let kind = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
-            let metadata = build::metadata((key, uid), role, name);
+            let metadata = resources::metadata((key, uid), role, name);
             let secret = json!({"metadata": metadata, "type": kind, "data": data(files)});
             let secret = serde_json::from_value(secret).unwrap_or_default();
             let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };

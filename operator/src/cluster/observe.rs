@@ -1,5 +1,10 @@
 //! What there is of a cluster, read from the caches.
 
+pub(crate) mod kafka;
+pub(crate) mod log_dirs;
+pub(crate) mod pod_events;
+pub(crate) mod service_probe;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -12,12 +17,12 @@ use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::build::{ClaimTemplate, Kind, config};
-use super::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
-use super::nodes::Present;
-use super::roll::is_ready;
+use super::observe::kafka::ClusterView;
+use super::plan::nodes::Present;
+use super::plan::roll::is_ready;
+use super::resources::{ClaimTemplate, Kind, config};
+use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{VOLUMES_MAX, ValidatedCluster};
-use super::view::ClusterView;
 use crate::cache::{Cache, Caches};
 use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener};
 use crate::names::{
@@ -99,7 +104,8 @@ fn node_of(key: &ClusterKey, claim: &PersistentVolumeClaim) -> Option<(Node, i32
 impl ObservedCluster {
     /// The lowest id among the brokers that are ready and not stopping.
     pub(crate) fn first_ready_broker(&self) -> Option<i32> {
-        let serves = |pod: &Pod| super::roll::is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
+        let serves =
+            |pod: &Pod| super::plan::roll::is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
         self.pods.iter().find(|((role, _), pod)| *role == Role::Broker && serves(pod)).map(|((_, id), _)| *id)
     }
 

@@ -1,5 +1,7 @@
 //! What is said about a cluster: observed objects -> status. Pure.
 
+pub(crate) mod scale_down;
+
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
@@ -7,13 +9,13 @@ use kube::ResourceExt;
 use milena_client::ClientError;
 use milena_protocol::NodeId;
 
-use super::certify::Certified;
-use super::grow::{Balance, Growth};
+use super::certificates::reconcile::Certified;
 use super::observe::ObservedCluster;
-use super::refill::Refill;
-use super::roll::{Roll, is_ready};
+use super::observe::kafka::ClusterView;
+use super::plan::roll::{Roll, is_ready};
+use super::plan::scale_up::{Balance, Growth};
+use super::plan::volume_migration::Refill;
 use super::validate::ValidatedCluster;
-use super::view::ClusterView;
 use crate::conditions::{self, Outlook};
 use crate::names::{Role, ZONE_LABEL};
 use crate::replicas::MOVING_MAX;
@@ -231,9 +233,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::grow::Turn;
-    use crate::cluster::layout::Layout;
-    use crate::cluster::view::BrokerView;
+    use crate::cluster::observe::kafka::BrokerView;
+    use crate::cluster::plan::scale_up::Turn;
+    use crate::cluster::validate::layout::Layout;
     use crate::crd::KafkaCluster;
 
     fn cluster() -> ValidatedCluster {

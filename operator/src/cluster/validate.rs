@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::ResourceExt;
-use milena_core::config::{Properties, rules, unbuilt};
+use milena_core::config::{Properties, constraints, unsupported};
 use thiserror::Error;
 
-use super::encryption::Encryption;
-use super::layout::Layout;
+use super::plan::tls_migration::Encryption;
+use super::validate::layout::Layout;
 use crate::crd::{
     ClusterCa, Console, Controllers, KafkaCluster, Listener, NetworkAccess, PodTemplate, Storage, TopicNames,
 };
@@ -18,6 +18,7 @@ use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 use crate::quantity;
 
 mod console;
+pub(crate) mod layout;
 mod security;
 
 /// Brokers at most: node ids beyond are the controllers'.
@@ -420,7 +421,8 @@ fn check_keys(config: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let mut properties = Properties::default();
     let keys = config.iter().filter(|(key, _)| *key != security::OPEN_WITHOUT_RULES);
     let read = keys.into_iter().try_for_each(|(key, value)| properties.set(key, value));
-    let checked = read.and_then(|()| unbuilt::refuse(&properties)).and_then(|()| rules::check(&properties));
+    let checked =
+        read.and_then(|()| unsupported::refuse(&properties)).and_then(|()| constraints::check(&properties));
     checked.map_err(|error| Refusal::InvalidConfig(error.to_string()))
 }
 

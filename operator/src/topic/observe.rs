@@ -10,7 +10,7 @@ use milena_client::{Admin, ClientError, Refused};
 use milena_protocol::{ErrorCode, NodeId};
 
 use super::plan::ObservedTopic;
-use crate::cluster::view::{BrokerView, MIN_IN_SYNC_KEY, PartitionView, min_in_sync};
+use crate::cluster::observe::kafka::{BrokerView, MIN_IN_SYNC_KEY, PartitionView, min_in_sync};
 
 /// Each name with the topic, or `None` where there is no such topic. A topic that Kafka cannot describe is an error.
 pub(super) type Topics = BTreeMap<String, Result<Option<ObservedTopic>, Refused>>;

@@ -6,7 +6,7 @@ use milena_client::admin::{ConfigChange, NewTopic};
 use milena_core::config::topic;
 
 use super::validate::{Refusal, ValidatedTopic};
-use crate::cluster::view::PartitionView;
+use crate::cluster::observe::kafka::PartitionView;
 use crate::replicas::{Assignments, Spread};
 
 /// A topic as Kafka has it.

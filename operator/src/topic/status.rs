@@ -171,7 +171,7 @@ mod tests {
 
     use super::super::validate::ValidatedTopic;
     use super::*;
-    use crate::cluster::view::PartitionView;
+    use crate::cluster::observe::kafka::PartitionView;
 
     fn owner() -> Owner {
         let spec = json!({"clusterRef": {"name": "demo"}, "partitions": 3, "config": {"retention.ms": 1}});

@@ -9,9 +9,9 @@ use uuid::Uuid;
 use x509_parser::pem::Pem;
 
 use super::issuer::Issuer;
-use super::refusal::Refusal;
+use super::rejection::Refusal;
 use super::secret::{self, Data, Held, SecretError, TRUSTED};
-use crate::authority::{Authority, Certificate, Issued};
+use crate::ca::{Authority, Certificate, Issued};
 use crate::crd::KafkaUser;
 use crate::operator::Operator;
 

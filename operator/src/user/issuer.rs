@@ -3,9 +3,9 @@
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::refusal::Refusal;
+use super::rejection::Refusal;
 use super::secret::TRUSTED;
-use crate::authority::Authority;
+use crate::ca::Authority;
 use crate::names::ClusterKey;
 use crate::operator::Operator;
 

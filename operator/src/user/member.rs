@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::issuer::Issuer;
 use super::password;
 use super::plan::{self, Ledger, ObservedUser, Plan, SecretState};
-use super::refusal::Refusal;
+use super::rejection::Refusal;
 use super::secret::Held;
 use super::validate::{self, Login, Standing, ValidatedUser};
 use crate::conditions::Outlook;

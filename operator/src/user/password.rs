@@ -6,7 +6,7 @@ use kube::ResourceExt;
 use uuid::Uuid;
 
 use super::issuer::Issuer;
-use super::refusal::Refusal;
+use super::rejection::Refusal;
 use super::secret::{self, Data, Held, SecretError, TRUSTED};
 use crate::crd::{KafkaUser, SecretKeyRef};
 use crate::operator::Operator;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{AccessRule, Quotas};
 
-use super::refusal::Refusal;
-use super::rule::{self, Rule};
+use super::acl::{self, Rule};
+use super::rejection::Refusal;
 use super::validate::{Login, ValidatedUser, principal};
 use crate::crd::Written;
 
@@ -34,7 +34,7 @@ impl From<&Written> for Ledger {
     fn from(written: &Written) -> Self {
         Self {
             password: written.password,
-            rules: rule::rules(&written.acls),
+            rules: acl::rules(&written.acls),
             quotas: written.quotas.iter().cloned().collect(),
         }
     }
@@ -44,7 +44,7 @@ impl From<&Ledger> for Written {
     fn from(ledger: &Ledger) -> Self {
         Self {
             password: ledger.password,
-            acls: rule::acls(&ledger.rules),
+            acls: acl::acls(&ledger.rules),
             quotas: ledger.quotas.iter().cloned().collect(),
         }
     }

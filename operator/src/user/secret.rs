@@ -14,7 +14,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::refusal::Refusal;
+use super::rejection::Refusal;
 use super::{certificate, password};
 use crate::conditions::Outlook;
 use crate::crd::KafkaUser;

@@ -7,7 +7,7 @@ use milena_client::Refused;
 
 use super::member::Member;
 use super::plan::{Ledger, ObservedUser, Plan};
-use super::refusal::Refusal;
+use super::rejection::Refusal;
 use super::secret::Held;
 use super::validate::principal;
 use crate::conditions::Outlook;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use kube::ResourceExt;
 
+use super::acl::{self, Rule};
 use super::certificate::Validity;
-use super::refusal::Refusal;
-use super::rule::{self, Rule};
+use super::rejection::Refusal;
 use crate::crd::{KafkaCluster, KafkaUser, Quotas, SecretKeyRef, UserAuthentication, UserAuthenticationType};
 use crate::names::ClusterKey;
 
@@ -121,7 +121,7 @@ fn validate(user: &KafkaUser) -> ValidatedUser {
     ValidatedUser {
         name: name(user),
         login: login(user.spec.authentication.as_ref()),
-        rules: rule::rules(acls.unwrap_or_default()),
+        rules: acl::rules(acls.unwrap_or_default()),
         quotas: user.spec.quotas.as_ref().map(quotas).unwrap_or_default(),
     }
 }

@@ -26,7 +26,7 @@ mod one;
 mod pairs;
 mod scenario;
 mod shape;
-mod sharers;
+mod share_consumers;
 mod storage;
 mod transactions;
 mod voters;

@@ -32,7 +32,7 @@ use crate::shape::Shape;
 use crate::storage::{self, BackgroundWork, Model, Topic, Workload};
 use crate::transactions::{self, Ledger, Writer};
 use crate::voters::Registrar;
-use crate::{Flaw, consumers, sharers};
+use crate::{Flaw, consumers, share_consumers};
 
 const TOPIC: &str = "kept";
 /// For transactions.
@@ -173,7 +173,7 @@ async fn form(client: &Client, has_share_group: bool) -> Option<()> {
         };
         let admin = Admin::new(bootstrap, options);
         if has_share_group {
-            sharers::configure(&admin).await;
+            share_consumers::configure(&admin).await;
         }
         let names = [TOPIC, LEDGER].map(str::to_owned);
         let topic = |name: &String| NewTopic {
@@ -220,13 +220,13 @@ fn begin_clients(
         }
     }
     if shape.has_modern_groups {
-        let (owners, finished) = (consumers::Owners::default(), sharers::Finished::default());
+        let (owners, finished) = (consumers::Owners::default(), share_consumers::Finished::default());
         for number in 0..consumers::MEMBERS {
             let member = consumers::member(client.clone(), owners.clone(), number, places.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("consumer-{number}")), member));
         }
-        for number in 0..sharers::MEMBERS {
-            let member = sharers::member(client.clone(), finished.clone(), number, places.to_vec());
+        for number in 0..share_consumers::MEMBERS {
+            let member = share_consumers::member(client.clone(), finished.clone(), number, places.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("sharer-{number}")), member));
         }
     }

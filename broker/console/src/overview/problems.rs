@@ -9,7 +9,7 @@ use milena_protocol::{NodeId, PartitionIndex};
 use serde::Serialize;
 
 use super::out_of_sync;
-use crate::survey::Survey;
+use crate::stats::Survey;
 use crate::text::{counted, list};
 use crate::unavailable::UnavailableReplica;
 

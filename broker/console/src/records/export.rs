@@ -16,7 +16,7 @@ use super::search::Search;
 use crate::decode::Decoder;
 use crate::failure::Failure;
 use crate::text::list;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const CHUNK_BYTES: usize = 64 * 1024;
 /// A browser that takes no chunk for this long loses its download.

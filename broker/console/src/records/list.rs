@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, number, table};
 use crate::text::{counted, list, moment, size};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 /// Bytes of a key or value in the list.
 const BYTES_MAX: usize = 2000;

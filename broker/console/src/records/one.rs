@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use milena_protocol::records::Excerpt;
 use milena_protocol::{PartitionIndex, Timestamp};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, table};
 use crate::text::{moment, size};
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 /// Bytes of a key or value on the page; a download has all.
 const BYTES_MAX: usize = 64 * 1024;

@@ -10,7 +10,7 @@ use milena_protocol::Offset;
 use milena_protocol::records::{Excerpt, Excerpts, RecordBatch};
 
 use crate::failure::Failure;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 /// Bytes of a key or value that pages keep. A larger one is not decoded by its schema.
 pub(super) const FIELD_BYTES_MAX: usize = 256 * 1024;

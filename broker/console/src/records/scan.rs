@@ -15,7 +15,7 @@ use super::reader::{FIELD_BYTES_MAX, Mode, Reader};
 use super::search::Search;
 use crate::failure::Failure;
 use crate::page::ROWS_MAX;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 /// No window begins after this time.
 const SEARCH_MAX: Duration = Duration::from_secs(3);

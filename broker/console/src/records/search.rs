@@ -6,14 +6,14 @@ use std::ops::Range;
 use memchr::memmem::Finder;
 use milena_client::admin::OffsetSpec;
 use milena_client::{Partitioner, ProducerRecord};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use milena_protocol::records::{Excerpt, Field};
 use milena_protocol::{Bytes, NodeId, PartitionIndex};
 
 use super::offsets;
 use crate::failure::Failure;
 use crate::fields::Fields;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 pub(super) const STARTS: [&str; 4] = ["newest", "oldest", "offset", "time"];
 

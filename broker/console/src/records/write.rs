@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use milena_client::{Delivered, Partitioner, Producer, ProducerOptions, ProducerRecord};
-use milena_core::access::Operation;
+use milena_core::acl::Operation;
 use milena_core::metadata::TopicImage;
 use milena_protocol::{Bytes, PartitionIndex};
 use serde::Serialize;
@@ -15,7 +15,7 @@ use crate::form::{Forms, textarea};
 use crate::page::{Page, link};
 use crate::route::{BODY_BYTES_MAX, Done};
 use crate::text::size;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 const PARTITIONERS: [&str; 2] = ["Java", "librdkafka"];
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,14 +2,14 @@
 
 use maud::{Markup, html};
 use milena_client::admin::{ConfigResource, NewTopic};
-use milena_core::access::{CLUSTER, Kind, Operation};
+use milena_core::acl::{CLUSTER, Kind, Operation};
 use serde::Serialize;
 
 use crate::failure::{Failure, all_done};
 use crate::form::{Forms, textarea};
 use crate::page::{Page, link};
 use crate::route::Done;
-use crate::visitor::Visitor;
+use crate::user::Visitor;
 
 /// The form for a new topic, with the defaults of this broker if the visitor may see them.
 #[derive(Debug, Serialize)]

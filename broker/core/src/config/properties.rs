@@ -6,7 +6,7 @@ use bytestring::ByteString;
 
 use super::broker::log;
 use super::effective::Values;
-use super::{ConfigError, Key, Update, Value, broker, parse, rules};
+use super::{ConfigError, Key, Update, Value, broker, constraints, parse};
 
 /// A stored value that is not in effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Properties {
         }
         let stored_conflict = |properties: &Self| {
             let is_stored = |key: &&'static Key| properties.explicit(key) != self.explicit(key);
-            rules::conflicts_while_running(properties).find_map(|mut conflict| {
+            constraints::conflicts_while_running(properties).find_map(|mut conflict| {
                 conflict.keys.retain(is_stored);
                 (!conflict.keys.is_empty()).then_some(conflict)
             })

@@ -4,7 +4,7 @@ use bytestring::ByteString;
 
 use super::broker::server;
 use super::effective::{CompressionType, Found, Layers, Source, TopicConfig, Values};
-use super::{Properties, broker, client_metrics, group, rules, topic};
+use super::{Properties, broker, client_metrics, constraints, group, topic};
 
 #[test]
 fn every_default_is_valid_and_every_name_is_declared_once() {
@@ -241,13 +241,13 @@ fn values_that_do_not_go_together_are_refused_with_both_keys() {
     for (values, message) in table {
         let mut properties = Properties::default();
         values.iter().for_each(|(name, value)| properties.set(name, value).unwrap());
-        let refused = rules::check(&properties).expect_err("refused").0;
+        let refused = constraints::check(&properties).expect_err("refused").0;
         assert!(refused.contains(message), "{refused}");
     }
     let mut properties = Properties::default();
     properties.set("log.retention.hours", "0").unwrap();
     properties.set("log.retention.ms", "5").unwrap();
-    assert_eq!(rules::check(&properties), Ok(()), "the strongest of the three counts");
+    assert_eq!(constraints::check(&properties), Ok(()), "the strongest of the three counts");
 }
 
 #[test]

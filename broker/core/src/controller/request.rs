@@ -22,7 +22,7 @@ use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 
 use super::Controller;
-use super::rules::RuleFilter;
+use super::acls::RuleFilter;
 use crate::machine::{Question, questions};
 use crate::metadata::{PartitionImage, QuotaEntity};
 

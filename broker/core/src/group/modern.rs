@@ -29,23 +29,23 @@ mod assignor;
 pub(super) mod classic_members;
 pub(super) mod commits;
 pub(super) mod describe;
-mod draft;
 pub(super) mod heartbeat;
 mod migration;
 pub(super) mod patterns;
+mod pending_changes;
 mod reconcile;
 mod record;
 pub(super) mod removal;
 pub(super) mod request;
-pub(super) mod shared;
+pub(super) mod share_partitions;
 pub(super) mod topics;
 
 pub use assignor::Assignor;
-use draft::Draft;
+use pending_changes::Draft;
 use reconcile::{Current, MemberState};
 use record::Change;
 pub use record::ModernRecord;
-use shared::SharedTopics;
+use share_partitions::SharedTopics;
 
 /// A partition, by the id of its topic.
 pub type TopicPartition = (TopicId, PartitionIndex);

@@ -7,9 +7,9 @@ use bytestring::ByteString;
 use milena_protocol::{ErrorCode, Timestamp};
 
 use super::classic::ClassicGroup;
-use super::foreign::ForeignGroup;
 use super::modern::{ModernGroup, ModernRecord, ModernType, Notes};
 use super::record::GroupRecord;
+use super::streams::ForeignGroup;
 
 /// A group.
 #[derive(Debug, Clone, PartialEq)]

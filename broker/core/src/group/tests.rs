@@ -13,12 +13,12 @@ use super::*;
 
 mod assignment;
 mod expiry;
-mod foreign;
 mod joining;
 mod modern;
 mod offsets;
 mod property;
-mod statics;
+mod static_members;
+mod streams;
 
 const GROUP: &str = "trucks";
 const SESSION_MS: i32 = 10_000;

@@ -7,8 +7,9 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
-use super::{ClientQuotas, kept::Kept, topic_name};
-use crate::access::Rules;
+use super::retained::Kept;
+use super::{ClientQuotas, topic_name};
+use crate::acl::Rules;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Properties, effective};
 

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
-use milena_core::config::{broker, unbuilt};
+use milena_core::config::{broker, unsupported};
 
 use super::source::{
     ADDRESSES, CLUSTER_ID, CREATE_TOPICS, CREATE_USERS, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, TOPIC_NAMES,
@@ -194,7 +194,7 @@ fn is_key(name: &str) -> bool {
         .contains(&name)
         || broker::key(name).is_some()
         || broker::listener_key(name).is_some()
-        || unbuilt::is_security(name)
+        || unsupported::is_security(name)
 }
 
 /// The key that has the same letters with other separators: `nodeid` for `node.id`.

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use milena_core::config::broker::{quorum, security, server};
 use milena_core::config::{Properties, SecurityProtocol};
 
-use crate::net::host_name;
+use crate::runtime::net::host_name;
 
 /// One address to bind and the one to tell.
 #[derive(Debug, Clone, PartialEq, Eq)]

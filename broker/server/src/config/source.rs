@@ -12,13 +12,13 @@ use bytestring::ByteString;
 use milena_client::security::jaas::{self, Sections};
 use milena_core::config::broker::security;
 use milena_core::config::file::{entries, line};
-use milena_core::config::{Properties, broker, unbuilt};
+use milena_core::config::{Properties, broker, unsupported};
 use milena_core::controller::TopicNames;
 
 use super::environment::{self, Environment};
 use super::{
-    AccessSettings, FirstTopic, FirstUser, InitialController, access, bitnami, first_topics, first_users,
-    image, voters,
+    AccessSettings, FirstTopic, FirstUser, InitialController, authorizer, bitnami, image, initial_topics,
+    initial_users, voters,
 };
 
 /// The key, in files and overrides, of what containers call `CLUSTER_ID`.
@@ -113,12 +113,12 @@ impl Given {
         }
         let text = Some(value.trim().to_owned()).filter(|text| !text.is_empty());
         match name {
-            SUPER_USERS => self.rules.super_users = access::super_users(value)?,
+            SUPER_USERS => self.rules.super_users = authorizer::super_users(value)?,
             OPEN_WITHOUT_RULES => {
                 self.rules.is_open_without_rules = value.trim().eq_ignore_ascii_case("true")
             }
-            CREATE_TOPICS => self.create_topics = first_topics::parse(value)?,
-            CREATE_USERS => self.create_users = first_users::parse(value)?,
+            CREATE_TOPICS => self.create_topics = initial_topics::parse(value)?,
+            CREATE_USERS => self.create_users = initial_users::parse(value)?,
             ADDRESSES => self.addresses = text.map(PathBuf::from),
             TLS_OPTIONAL => {
                 let names = value.split(',').map(|name| name.trim().to_uppercase());
@@ -139,7 +139,7 @@ impl Given {
     /// Whether there is access control, once everything is read.
     fn settle_access(&mut self) -> anyhow::Result<()> {
         let class = self.properties.text(&security::AUTHORIZER_CLASS_NAME).unwrap_or_default().to_owned();
-        if access::is_enabled(&class, self.rules.is_open_without_rules)? {
+        if authorizer::is_enabled(&class, self.rules.is_open_without_rules)? {
             self.access = Some(Arc::new(std::mem::take(&mut self.rules)));
         } else if self.rules != AccessSettings::default() {
             tracing::warn!(
@@ -155,7 +155,7 @@ impl Given {
             return Ok(self.properties.set(name, value)?);
         }
         ensure!(
-            !unbuilt::is_security(name),
+            !unsupported::is_security(name),
             "no listener has this key, and what it protects would stay open"
         );
         tracing::warn!("ignoring {name}, which is no broker key");

@@ -395,6 +395,6 @@ fn a_controller_is_told_by_its_address_among_the_voters() {
 }
 
 mod kafka;
-mod logins;
+mod sasl;
 #[path = "../../../../tests/reference/verdicts.rs"]
 mod verdicts;

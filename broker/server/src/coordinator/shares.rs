@@ -13,8 +13,8 @@ use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp, TopicId
 
 use super::kind::{Encoded, Kind, OutcomeOf, Settings, in_batches, read_plain};
 use super::{Coordinators, Surroundings};
-use crate::partitions::NewStart;
-use crate::task::spawn_blocking;
+use crate::replica::registry::NewStart;
+use crate::runtime::task::spawn_blocking;
 
 impl Coordinators<ShareStates> {
     /// Those of share partitions, none so far.

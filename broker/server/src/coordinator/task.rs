@@ -15,10 +15,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::journal::{self, Journal};
 use super::kind::{Kind, OutcomeOf, Settings};
-use crate::partition::now;
-use crate::task::spawn_blocking;
+use super::log::{self, Journal};
+use crate::replica::partition::now;
+use crate::runtime::task::spawn_blocking;
 
 /// Requests that wait for a coordinator's attention; more wait in their connections.
 pub(super) const CALLS_MAX: usize = 1024;
@@ -125,7 +125,7 @@ async fn load<K: Kind, J: Journal>(journal: J, settings: K::Settings) -> anyhow:
         let mut machine = K::empty(settings);
         while offset < end {
             let bytes = journal.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
-            match journal::replay(bytes, &mut machine)? {
+            match log::replay(bytes, &mut machine)? {
                 Some(next) if next > offset => offset = next,
                 _ => break,
             }

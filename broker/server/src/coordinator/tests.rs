@@ -20,7 +20,7 @@ use milena_storage::MemDisk;
 use super::kind::Settings;
 use super::task::{self, Terms};
 use super::*;
-use crate::partition::tests::{lead, mk_partition};
+use crate::replica::partition::tests::{lead, mk_partition};
 
 mod leadership;
 mod limits;

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::page::{Family, Page, family};
-use crate::telemetry;
+use crate::logging;
 
 const BUILD: Family = family("milena_build_info", "Always 1; the label is the version");
 const CPU: Family = family("process_cpu_seconds", "Processor time of the process");
@@ -34,8 +34,8 @@ impl Process {
         let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
         let started = self.started.duration_since(UNIX_EPOCH).unwrap_or_default();
         page.gauges(BUILD, [([("version", env!("CARGO_PKG_VERSION"))], 1)].into_iter())?;
-        page.counter(LOST_LINES, telemetry::lost_lines())?;
-        page.counter(PANICS, telemetry::panics())?;
+        page.counter(LOST_LINES, logging::lost_lines())?;
+        page.counter(PANICS, logging::panics())?;
         page.counter(CPU, cpu_seconds())?;
         page.gauge(START, started.as_secs_f64())?;
         page.gauge(MEMORY, resident_bytes())?;

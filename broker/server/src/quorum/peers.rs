@@ -16,7 +16,7 @@ use milena_protocol::messages::api_versions::ApiVersionsRequest;
 
 use super::wire;
 use crate::config::Config;
-use crate::peers;
+use crate::config::dialer;
 
 /// The feature whose levels a new voter is asked for.
 const KRAFT_VERSION: &str = "kraft.version";
@@ -56,7 +56,7 @@ impl Peers {
         Self(Arc::new(Inner {
             cluster_id,
             listener: config.controller_listener_name(),
-            dialer: peers::dialer(
+            dialer: dialer::dialer(
                 config,
                 &config.controller_listener_name(),
                 Options {
@@ -64,7 +64,7 @@ impl Peers {
                     connect_timeout: timeout,
                     request_timeout: timeout,
                     in_flight_max: IN_FLIGHT_MAX,
-                    response_bytes_max: peers::FETCH_RESPONSE_BYTES_MAX,
+                    response_bytes_max: dialer::FETCH_RESPONSE_BYTES_MAX,
                     ..Options::default()
                 },
             ),

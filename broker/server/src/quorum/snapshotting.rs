@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::snapshot::{self, Contents};
 use super::snapshots::Written;
 use super::worker::now;
-use crate::task;
+use crate::runtime::task;
 
 /// The snapshot that is being written, if one is.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use milena_storage::{Disk, MemDisk, Survival};
 
 use super::QuorumHandle;
 use crate::config::Config;
-use crate::lifecycle::Incarnation;
+use crate::membership::lifecycle::Incarnation;
 
 mod snapshots;
 
@@ -36,7 +36,7 @@ async fn start(config: &Arc<Config>, disk: &Arc<MemDisk>) -> QuorumHandle {
 
 /// Registers the broker of this node and has it unfenced; `None` where the quorum has ended.
 async fn enlist(config: &Config, quorum: &QuorumHandle) -> Option<()> {
-    let request = crate::lifecycle::registration(
+    let request = crate::membership::lifecycle::registration(
         config,
         quorum,
         Incarnation { id: milena_protocol::Uuid::new_v4(), previous_epoch: -1, dirs: vec![data_id(quorum)] },

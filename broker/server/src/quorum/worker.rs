@@ -19,7 +19,7 @@ use super::node::{Action, Node};
 use super::peers::Peers;
 use super::snapshotting::Snapshotting;
 use super::{Command, QuorumLeader};
-use crate::task;
+use crate::runtime::task;
 
 /// Commands that share one flush of the log.
 const COMMANDS_PER_FLUSH_MAX: usize = 256;

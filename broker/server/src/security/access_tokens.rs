@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail, ensure};
 use milena_client::security::bearer::Presented;
 use milena_client::security::jaas::Module;
 use milena_client::security::jwt::{AccessToken, Invalid, TokenRules};
-use milena_core::config::unbuilt::{UNSIGNED_LOGIN, UNSIGNED_VALIDATOR};
+use milena_core::config::unsupported::{UNSIGNED_LOGIN, UNSIGNED_VALIDATOR};
 
 use super::provider::{ProviderKeys, Source};
 

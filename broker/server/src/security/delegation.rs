@@ -18,7 +18,7 @@ use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
 use milena_protocol::messages::metadata_records::DelegationTokenRecord;
 
-use crate::task;
+use crate::runtime::task;
 
 /// Hashed secrets that are kept; all are forgotten when there would be more.
 const HASHED_MAX: usize = 10_000;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::LOOK_INTERVAL;
-use crate::task;
+use crate::runtime::task;
 
 /// Time between two reads that unknown keys ask for.
 const ASK_INTERVAL: Duration = Duration::from_secs(60);

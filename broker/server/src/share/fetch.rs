@@ -15,8 +15,8 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
-use super::led::Led;
-use crate::partition::{Isolation, Progress, Read, ReadRequest};
+use super::leader::Led;
+use crate::replica::partition::{Isolation, Progress, Read, ReadRequest};
 
 /// The first read of a share partition, before the size of its records is known.
 const FIRST_READ_BYTES: usize = 1024 * 1024;

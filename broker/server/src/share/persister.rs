@@ -13,11 +13,11 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Request};
 use tokio::time::{sleep, timeout};
 
-use crate::broker_channel::BrokerChannel;
 use crate::config::Config;
 use crate::coordinator::Coordinators;
 use crate::quorum::QuorumHandle;
 use crate::request::Own;
+use crate::rpc::broker_channel::BrokerChannel;
 
 /// How long an operation is tried: longer than the session of a broker, shorter than the request time-out of clients.
 const PATIENCE: Duration = Duration::from_secs(15);

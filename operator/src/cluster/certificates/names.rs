@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::outside::Addresses;
+use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::reports::{self, Reports};
-use crate::authority::{Authority, AuthorityError, Certificate};
+use crate::ca::{Authority, AuthorityError, Certificate};
 use crate::crd::ClusterCa;
 use crate::names::{ClusterKey, Role};
 

@@ -1,7 +1,7 @@
 //! Whether a cluster has a console, and at which listener its users act.
 
 use super::Refusal;
-use crate::cluster::layout::Layout;
+use crate::cluster::validate::layout::Layout;
 use crate::crd::{AuthenticationType, Console, Listener};
 use crate::names::CONSOLE_PORT;
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::Refusal;
-use crate::cluster::encryption::Encryption;
-use crate::cluster::layout::Layout;
+use crate::cluster::plan::tls_migration::Encryption;
+use crate::cluster::validate::layout::Layout;
 use crate::crd::{KafkaClusterSpec, Listener};
 
 /// A key of the authorizer, which no broker key is.

@@ -4,7 +4,7 @@ use milena_protocol::NodeId;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::view::BrokerView;
+use crate::cluster::observe::kafka::BrokerView;
 
 fn wanted(partitions: i32, config: &[(&str, &str)]) -> ValidatedTopic {
     ValidatedTopic {

@@ -6,8 +6,8 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::metadata_records::PartitionChangeRecord;
 
 use super::*;
-use crate::partitions::Partitions;
-use crate::partitions::tests::{mk_image_of, open};
+use crate::replica::registry::Partitions;
+use crate::replica::registry::tests::{mk_image_of, open};
 
 const ID: &str = "transfer";
 const SOLE: PartitionIndex = PartitionIndex(0);

@@ -6,7 +6,7 @@ use milena_core::transaction::{AddPartitions, DescribeId, Init, Producer, Transa
 use milena_protocol::NodeId;
 
 use super::*;
-use crate::partitions::tests::{mk_image_of, open};
+use crate::replica::registry::tests::{mk_image_of, open};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 

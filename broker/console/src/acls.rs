@@ -1,0 +1,132 @@
+//! Rules of access control (ACLs). They are the only roles that the console has.
+
+use maud::{Markup, html};
+use milena_client::admin::AccessRule;
+use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, named};
+use milena_core::acl::{CLUSTER, Kind, Operation};
+use serde::Serialize;
+
+use crate::failure::{Failure, all_done};
+use crate::fields::Fields;
+use crate::form::Forms;
+use crate::page::{Page, Part, link, table};
+use crate::route::Done;
+use crate::user::Visitor;
+
+/// What a rule can have, the default first. Kafka's tables also have names for filters, with which a deletion would match many rules.
+const RULE_PERMISSIONS: &[&str] = &["Allow", "Deny"];
+const RULE_OPERATIONS: &[&str] = OPERATIONS.split_at(1).1;
+const RULE_KINDS: &[&str] = KINDS.split_at(1).1;
+const RULE_PATTERNS: &[&str] = PATTERNS.split_at(2).1;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Rules {
+    has_authorizer: bool,
+    #[serde(flatten)]
+    part: Part,
+    rules: Vec<Row>,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    principal: String,
+    permission: &'static str,
+    operation: &'static str,
+    resource: &'static str,
+    pattern: &'static str,
+    name: String,
+    host: String,
+}
+
+pub(crate) async fn show(visitor: Visitor) -> Result<Rules, Failure> {
+    visitor.require_cluster(Operation::Describe)?;
+    let is_found = visitor.fields.search();
+    let mut found: Vec<_> = visitor
+        .image
+        .rule_records()
+        .filter(|it| is_found(&it.principal) || is_found(&it.resource_name))
+        .collect();
+    found.sort_by_key(|it| (&it.principal, it.resource_type, &it.resource_name, it.operation));
+    let (part, shown) = Part::of(&visitor.fields, found)?;
+    let rows = shown.into_iter().map(|it| Row {
+        principal: it.principal.to_string(),
+        permission: named(&PERMISSIONS, it.permission_type),
+        operation: named(&OPERATIONS, it.operation),
+        resource: named(&KINDS, it.resource_type),
+        pattern: named(&PATTERNS, it.pattern_type),
+        name: it.resource_name.to_string(),
+        host: it.host.to_string(),
+    });
+    Ok(Rules { has_authorizer: visitor.console.view.has_authorizer(), part, rules: rows.collect() })
+}
+
+pub(crate) async fn add(visitor: Visitor) -> Result<Done, Failure> {
+    visitor.require_cluster(Operation::Alter)?;
+    let rule = rule(&visitor.fields, Fields::text)?;
+    let see = link("rules", &[("search", &rule.principal)]);
+    all_done(visitor.admin().create_access_rules(&[rule]).await?)?;
+    Ok(Done { see })
+}
+
+pub(crate) async fn delete(visitor: Visitor) -> Result<Done, Failure> {
+    visitor.require_cluster(Operation::Alter)?;
+    all_done(visitor.admin().delete_access_rules(&[rule(&visitor.fields, Fields::exact)?]).await?)?;
+    Ok(Done { see: link("rules", &[]) })
+}
+
+/// `text` reads the names: a typed one loses its blanks, a stored one must keep them.
+fn rule<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
+    let number = |field, choices, table: &[&str]| {
+        let chosen = fields.choice(field, choices)?;
+        Ok::<i8, Failure>((1..).zip(table).find(|(_, name)| **name == chosen).map_or(0, |(number, _)| number))
+    };
+    // The default would be All.
+    fields.required::<String>("operation")?;
+    let resource = number("resource", RULE_KINDS, &KINDS)?;
+    let [name, host] = ["name", "host"].map(|field| text(fields, field));
+    Ok(AccessRule {
+        principal: text(fields, "principal").into(),
+        resource,
+        pattern: number("pattern", RULE_PATTERNS, &PATTERNS)?,
+        name: if name.is_empty() && resource == Kind::Cluster as i8 { CLUSTER } else { name.into() },
+        host: if host.is_empty() { "*" } else { host }.into(),
+        operation: number("operation", RULE_OPERATIONS, &OPERATIONS)?,
+        permission: number("permission", RULE_PERMISSIONS, &PERMISSIONS)?,
+    })
+}
+
+impl Page for Rules {
+    fn title(&self) -> String {
+        "Access rules".to_owned()
+    }
+
+    fn body(&self, forms: &Forms) -> Markup {
+        let rows = html! {
+            @for it in &self.rules {
+                @let cells: [(&str, &dyn std::fmt::Display); 7] = [
+                    ("principal", &it.principal), ("permission", &it.permission), ("operation", &it.operation),
+                    ("resource", &it.resource), ("pattern", &it.pattern), ("name", &it.name), ("host", &it.host),
+                ];
+                tr { @for (_, cell) in cells { td { (cell.to_string()) } } td { (forms.remove(&link("delete-rule", &cells))) } }
+            }
+        };
+        let controls = html! {
+            (forms.input("Principal", "principal", "User:alice"))
+            (forms.select("Permission", "permission", RULE_PERMISSIONS))
+            (forms.select("Operation", "operation", RULE_OPERATIONS))
+            (forms.select("Resource", "resource", RULE_KINDS))
+            (forms.select("Pattern", "pattern", RULE_PATTERNS))
+            (forms.input("Name", "name", ""))
+            (forms.input("Host", "host", "*"))
+        };
+        let columns =
+            ["Principal", "Permission", "Operation", "Resource", "Pattern", "Name", "Host", "Change"];
+        html! {
+            @if !self.has_authorizer { p class="notice" { "Everybody may do everything: authorizer.class.name is not set." } }
+            (forms.search("Part of a principal or name", &[]))
+            (table("Rules", &columns, &rows))
+            (self.part.links(forms))
+            @if self.has_authorizer { (forms.post("rules", "Add the rule", &controls)) }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Rules of access control: made one by one, removed by filters.
+//!
+//! Source: `AclControlManager` and `AclBindingFilter` of Apache Kafka.
+
+use std::collections::BTreeSet;
+
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::create_acls::AclCreation;
+use milena_protocol::messages::delete_acls::DeleteAclsFilter;
+use milena_protocol::messages::describe_acls::DescribeAclsRequest;
+use milena_protocol::messages::metadata_records::{
+    AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord,
+};
+
+use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Refusal};
+use crate::acl::{CLUSTER, Kind};
+
+/// What stands for everything in a filter.
+const ANY: i8 = 1;
+/// Patterns that would apply to a name.
+const MATCH: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const KINDS: std::ops::RangeInclusive<i8> = 2..=7;
+const OPERATIONS: std::ops::RangeInclusive<i8> = 2..=15;
+const PERMISSIONS: std::ops::RangeInclusive<i8> = 2..=3;
+
+/// Which rules somebody asks for.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RuleFilter(DeleteAclsFilter);
+
+impl From<DeleteAclsFilter> for RuleFilter {
+    fn from(filter: DeleteAclsFilter) -> Self {
+        Self(filter)
+    }
+}
+
+impl From<DescribeAclsRequest> for RuleFilter {
+    fn from(request: DescribeAclsRequest) -> Self {
+        Self(DeleteAclsFilter {
+            resource_type_filter: request.resource_type_filter,
+            resource_name_filter: request.resource_name_filter,
+            pattern_type_filter: request.pattern_type_filter,
+            principal_filter: request.principal_filter,
+            host_filter: request.host_filter,
+            operation: request.operation,
+            permission_type: request.permission_type,
+        })
+    }
+}
+
+impl RuleFilter {
+    /// Whether each of its parts has a meaning.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let Self(filter) = self;
+        let is_known = (KINDS.contains(&filter.resource_type_filter) || filter.resource_type_filter == ANY)
+            && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
+            && (OPERATIONS.contains(&filter.operation) || filter.operation == ANY)
+            && (PERMISSIONS.contains(&filter.permission_type) || filter.permission_type == ANY);
+        match is_known {
+            true => Ok(()),
+            false => Err(Refusal::new(ErrorCode::InvalidRequest, "Filter contains UNKNOWN elements")),
+        }
+    }
+
+    /// Whether a rule is among those.
+    pub fn matches(&self, rule: &AccessControlEntryRecord) -> bool {
+        let Self(filter) = self;
+        let is = |wanted: i8, value: i8| wanted == ANY || wanted == value;
+        let is_named =
+            filter.resource_name_filter.as_ref().is_none_or(|name| match filter.pattern_type_filter {
+                MATCH if rule.pattern_type == PREFIXED => name.starts_with(&*rule.resource_name),
+                MATCH => *name == rule.resource_name || &*rule.resource_name == "*",
+                _ => *name == rule.resource_name,
+            });
+        is(filter.resource_type_filter, rule.resource_type)
+            && (filter.pattern_type_filter == MATCH || is(filter.pattern_type_filter, rule.pattern_type))
+            && is_named
+            && filter.principal_filter.as_ref().is_none_or(|principal| *principal == rule.principal)
+            && filter.host_filter.as_ref().is_none_or(|host| *host == rule.host)
+            && is(filter.operation, rule.operation)
+            && is(filter.permission_type, rule.permission_type)
+    }
+}
+
+impl Controller {
+    /// A rule that is there already is a success without a record.
+    pub(super) fn create_rules(&mut self, creations: Vec<AclCreation>) -> Decision {
+        let mut known: BTreeSet<_> = self.image.rule_records().map(identity).collect();
+        let mut records: Vec<MetadataRecord> = Vec::new();
+        let mut results = Vec::with_capacity(creations.len());
+        for creation in creations {
+            let result = check(&creation);
+            if result.is_ok() {
+                let record = AccessControlEntryRecord {
+                    id: self.random.topic_id().0,
+                    resource_type: creation.resource_type,
+                    resource_name: creation.resource_name,
+                    pattern_type: creation.resource_pattern_type,
+                    principal: creation.principal,
+                    host: creation.host,
+                    operation: creation.operation,
+                    permission_type: creation.permission_type,
+                };
+                if known.insert(identity(&record)) {
+                    records.push(record.into());
+                }
+            }
+            results.push(result);
+        }
+        if records.len() > RECORDS_PER_REQUEST_MAX {
+            let message =
+                format!("Cannot create more than {RECORDS_PER_REQUEST_MAX} acls in a single operation.");
+            let refusal = Refusal::new(ErrorCode::PolicyViolation, message);
+            return (Vec::new(), ControllerReply::RulesCreated(vec![Err(refusal); results.len()]));
+        }
+        (records, ControllerReply::RulesCreated(results))
+    }
+
+    pub(super) fn delete_rules(&self, filters: &[RuleFilter]) -> Decision {
+        let mut removed = BTreeSet::new();
+        let mut results = Vec::with_capacity(filters.len());
+        for filter in filters {
+            results.push(filter.check().map(|()| {
+                let matching: Vec<_> =
+                    self.image.rule_records().filter(|rule| filter.matches(rule)).cloned().collect();
+                removed.extend(matching.iter().map(|rule| rule.id));
+                matching
+            }));
+        }
+        if removed.len() > RECORDS_PER_REQUEST_MAX {
+            let message = format!(
+                "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
+            );
+            let refusal = Refusal::new(ErrorCode::InvalidRequest, message);
+            return (Vec::new(), ControllerReply::RulesDeleted(vec![Err(refusal); results.len()]));
+        }
+        let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
+        (records, ControllerReply::RulesDeleted(results))
+    }
+}
+
+type Identity = (i8, i8, String, String, String, i8, i8);
+
+/// All of a rule but its id.
+fn identity(rule: &AccessControlEntryRecord) -> Identity {
+    let text = |text: &bytestring::ByteString| text.to_string();
+    let (kind, pattern) = (rule.resource_type, rule.pattern_type);
+    let names = (text(&rule.resource_name), text(&rule.principal), text(&rule.host));
+    (kind, pattern, names.0, names.1, names.2, rule.operation, rule.permission_type)
+}
+
+fn check(creation: &AclCreation) -> Result<(), Refusal> {
+    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    let AclCreation { resource_type, resource_name, resource_pattern_type, principal, host, .. } = creation;
+    if !KINDS.contains(resource_type) {
+        return invalid(format!("Invalid resourceType {resource_type}"));
+    }
+    if *resource_type == Kind::Cluster as i8 && *resource_name != CLUSTER {
+        return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER}"));
+    }
+    if resource_name.is_empty() {
+        return invalid("Invalid empty resource name".to_owned());
+    }
+    if ![LITERAL, PREFIXED].contains(resource_pattern_type) {
+        return invalid(format!("Invalid patternType {resource_pattern_type}"));
+    }
+    if !OPERATIONS.contains(&creation.operation) {
+        return invalid(format!("Invalid operation {}", creation.operation));
+    }
+    if !PERMISSIONS.contains(&creation.permission_type) {
+        return invalid(format!("Invalid permissionType {}", creation.permission_type));
+    }
+    if !principal.contains(':') {
+        return invalid(format!(
+            "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
+             principal name)"
+        ));
+    }
+    if host.is_empty() {
+        return invalid("Host pattern cannot be null or empty".to_owned());
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! The audit log: who did what, one JSON object a line.
+//!
+//! A line is about a login, a denial, a request that changes the cluster, or the use of a topic; the last once an hour for each
+//! principal, topic and operation. Each line is written by the broker that the client is connected to, except for denials of
+//! requests that only the active controller can judge: it writes those. Lines never hold a secret.
+
+use bytestring::ByteString;
+use milena_core::acl::Operation;
+use milena_protocol::ErrorCode;
+use serde::Serialize;
+
+use crate::logging::AuditLog;
+use crate::request::RequestContext;
+
+mod changes;
+
+/// One line.
+#[derive(Debug, Default, Serialize)]
+struct Line<'a> {
+    time: String,
+    event: &'static str,
+    principal: &'a str,
+    address: String,
+    listener: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    client_id: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    request: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<String>,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    resources: &'a [String],
+    /// What denied it; absent where no rule allowed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<String>,
+    /// Why a login failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    /// Of an answer; empty where everything was done.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    errors: Option<Vec<&'static str>>,
+}
+
+impl<'a> Line<'a> {
+    fn new(event: &'static str, principal: &'a str, context: &'a RequestContext) -> Self {
+        Self {
+            time: jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S.%3fZ").to_string(),
+            event,
+            principal,
+            address: context.peer.ip().to_canonical().to_string(),
+            listener: &context.listener.name,
+            client_id: &context.client_id,
+            ..Self::default()
+        }
+    }
+
+    fn write_to(&self, log: &AuditLog) {
+        log.write(self.principal, self);
+    }
+}
+
+impl AuditLog {
+    /// A client has logged in, or `failure` says why not.
+    pub(crate) fn login(&self, context: &RequestContext, principal: &str, failure: Option<&str>) {
+        let event = if failure.is_some() { "login failed" } else { "login" };
+        Line { reason: failure, ..Line::new(event, principal, context) }.write_to(self);
+    }
+
+    /// A client may not do this.
+    pub(crate) fn denied(
+        &self,
+        context: &RequestContext,
+        principal: &str,
+        (request, operation, resource): (&str, Operation, String),
+        rule: Option<String>,
+    ) {
+        let line = Line::new("denied", principal, context);
+        Line { request, operation: Some(text(operation)), resources: &[resource], rule, ..line }
+            .write_to(self);
+    }
+
+    /// A client reads or writes a topic.
+    pub(crate) fn used(
+        &self,
+        context: &RequestContext,
+        principal: &ByteString,
+        (operation, topic): (Operation, &ByteString),
+    ) {
+        if self.is_on() && self.is_new((principal.clone(), topic.clone(), operation as i8)) {
+            let resources = &[format!("Topic:{topic}")];
+            let line = Line::new("use", principal, context);
+            Line { operation: Some(text(operation)), resources, ..line }.write_to(self);
+        }
+    }
+}
+
+fn text(operation: Operation) -> String {
+    format!("{operation:?}")
+}
+
+/// The names of the errors in an answer.
+fn names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
+    errors.map(|code| ErrorCode::from(code).name()).collect()
+}

@@ -1,0 +1,213 @@
+//! Which requests change the cluster, and what they are about.
+
+use std::any::Any;
+
+use bytestring::ByteString;
+use milena_core::acl::RuleText;
+use milena_core::metadata::ResourceType;
+use milena_protocol::messages::{alter_configs, incremental_alter_configs, *};
+
+use super::{Line, names};
+use crate::logging::AuditLog;
+use crate::request::RequestContext;
+
+/// Resources that a line names; of further ones it has the number.
+const RESOURCES_MAX: usize = 100;
+/// Characters of a resource. Clients choose them, and a line that is too long for the output would be lost.
+const RESOURCE_CHARS_MAX: usize = 1000;
+/// The resource of requests that are about no part of the cluster.
+const CLUSTER: &str = "Cluster:kafka-cluster";
+
+/// A request that changes the cluster, until it is answered.
+pub(crate) struct Changes {
+    log: AuditLog,
+    context: RequestContext,
+    request: &'static str,
+    resources: Vec<String>,
+}
+
+impl Changes {
+    /// Writes the line about the request and the errors in its answer.
+    pub(crate) fn answered(self, errors: impl Iterator<Item = i16>) {
+        let principal = self.context.principal.to_string();
+        let line = Line::new("change", &principal, &self.context);
+        let errors = Some(names(errors));
+        Line { request: self.request, resources: &self.resources, errors, ..line }.write_to(&self.log);
+    }
+}
+
+impl AuditLog {
+    /// Looks at a request of a client; `None` where there is nothing to write about it.
+    pub(crate) fn changes(
+        &self,
+        context: &RequestContext,
+        name: &'static str,
+        request: &dyn Any,
+    ) -> Option<Changes> {
+        if !self.is_on() || !context.session.is_of_client() {
+            return None;
+        }
+        let resources = cut(resources(request)?);
+        Some(Changes { log: self.clone(), context: context.clone(), request: name, resources })
+    }
+}
+
+/// Names as many resources as a line may, and as much of each.
+fn cut(mut resources: Vec<String>) -> Vec<String> {
+    let rest = resources.len().saturating_sub(RESOURCES_MAX);
+    resources.truncate(RESOURCES_MAX);
+    for resource in &mut resources {
+        if let Some((end, _)) = resource.char_indices().nth(RESOURCE_CHARS_MAX) {
+            resource.truncate(end);
+        }
+    }
+    if rest > 0 {
+        resources.push(format!("{rest} more"));
+    }
+    resources
+}
+
+macro_rules! changing {
+    ($($request:ty: $resources:expr;)*) => {
+        /// What a request is about; `None` for one that changes nothing.
+        fn resources(request: &dyn Any) -> Option<Vec<String>> {
+            $(if let Some(request) = request.downcast_ref::<$request>() {
+                let resources: fn(&$request) -> Vec<String> = $resources;
+                return Some(resources(request));
+            })*
+            None
+        }
+
+        #[cfg(test)]
+        pub(super) const CHANGING: &[i16] = &[$(<$request as milena_protocol::Request>::KEY),*];
+    };
+}
+
+changing! {
+    CreateTopicsRequest: |it| topics(it.topics.iter().map(|topic| &topic.name));
+    DeleteTopicsRequest: |it| {
+        let ids = it.topics.iter().map(|topic| topic.name.clone().unwrap_or_else(|| topic.topic_id.to_string().into()));
+        topics(ids.collect::<Vec<_>>().iter().chain(&it.topic_names))
+    };
+    DeleteRecordsRequest: |it| topics(it.topics.iter().map(|topic| &topic.name));
+    CreatePartitionsRequest: |it| topics(it.topics.iter().map(|topic| &topic.name));
+    AlterReplicaLogDirsRequest: |it| topics(it.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| &topic.name));
+    AlterPartitionReassignmentsRequest: |it| topics(it.topics.iter().map(|topic| &topic.name));
+    ElectLeadersRequest: |it| match &it.topic_partitions {
+        Some(chosen) => topics(chosen.iter().map(|topic| &topic.topic)),
+        None => vec!["Topic:*".to_owned()],
+    };
+    DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
+    AlterShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
+    DeleteShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
+    OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];
+    alter_configs::AlterConfigsRequest: |it| {
+        it.resources.iter().map(|of| {
+            config((of.resource_type, &of.resource_name), of.configs.iter().map(|config| &config.name))
+        }).collect()
+    };
+    incremental_alter_configs::IncrementalAlterConfigsRequest: |it| {
+        it.resources.iter().map(|of| {
+            config((of.resource_type, &of.resource_name), of.configs.iter().map(|config| &config.name))
+        }).collect()
+    };
+    CreateAclsRequest: |it| it.creations.iter().map(|rule| RuleText {
+        permission: rule.permission_type,
+        principal: &rule.principal,
+        host: &rule.host,
+        operation: rule.operation,
+        kind: rule.resource_type,
+        pattern: rule.resource_pattern_type,
+        name: &rule.resource_name,
+    }.to_string()).collect();
+    DeleteAclsRequest: |it| it.filters.iter().map(|filter| RuleText {
+        permission: filter.permission_type,
+        principal: filter.principal_filter.as_deref().unwrap_or("anybody"),
+        host: filter.host_filter.as_deref().unwrap_or("anywhere"),
+        operation: filter.operation,
+        kind: filter.resource_type_filter,
+        pattern: filter.pattern_type_filter,
+        name: filter.resource_name_filter.as_deref().unwrap_or("any name"),
+    }.to_string()).collect();
+    AlterUserScramCredentialsRequest: |it| {
+        let (removed, set) = (it.deletions.iter().map(|it| &it.name), it.upsertions.iter().map(|it| &it.name));
+        removed.chain(set).map(|user| format!("User:{user}")).collect()
+    };
+    AlterClientQuotasRequest: |it| it.entries.iter().map(|entry| {
+        let parts = entry.entity.iter().map(|part| {
+            format!("{}={}", part.entity_type, part.entity_name.as_deref().unwrap_or("<default>"))
+        });
+        format!("Quota:{}", parts.collect::<Vec<_>>().join(","))
+    }).collect();
+    CreateDelegationTokenRequest: |it| {
+        vec![format!("DelegationToken:{}", it.owner_principal_name.as_deref().unwrap_or("own"))]
+    };
+    RenewDelegationTokenRequest: |_| vec!["DelegationToken".to_owned()];
+    ExpireDelegationTokenRequest: |_| vec!["DelegationToken".to_owned()];
+    UpdateFeaturesRequest: |it| {
+        it.feature_updates.iter().map(|it| format!("Feature:{}={}", it.feature, it.max_version_level)).collect()
+    };
+    UnregisterBrokerRequest: |it| vec![format!("Broker:{}", it.broker_id)];
+    AddRaftVoterRequest: |it| vec![format!("Voter:{}", it.voter_id)];
+    RemoveRaftVoterRequest: |it| vec![format!("Voter:{}", it.voter_id)];
+}
+
+fn topics<'a>(names: impl Iterator<Item = &'a ByteString>) -> Vec<String> {
+    names.map(|name| format!("Topic:{name}")).collect()
+}
+
+/// A resource and the keys of its configuration. Their values may be secret.
+fn config<'a>((kind, name): (i8, &str), keys: impl Iterator<Item = &'a ByteString>) -> String {
+    let kind = ResourceType::from_code(kind).map_or(CLUSTER.to_owned(), |kind| format!("{kind:?}:{name}"));
+    let keys: Vec<&str> = keys.map(|key| &**key).collect();
+    format!("{kind} {}", keys.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::dispatch;
+
+    /// Names of requests that change something begin so.
+    const VERBS: [&str; 12] = [
+        "Add",
+        "Alter",
+        "Create",
+        "Delete",
+        "Elect",
+        "Expire",
+        "Incremental",
+        "Remove",
+        "Renew",
+        "Unregister",
+        "Update",
+        "Offset",
+    ];
+    /// These do, too, and change no more than a producer, a member or a node does all the time.
+    const ROUTINE: [&str; 6] = [
+        "AddOffsetsToTxn",
+        "AddPartitionsToTxn",
+        "AlterPartition",
+        "OffsetCommit",
+        "OffsetFetch",
+        "OffsetForLeaderEpoch",
+    ];
+
+    #[test]
+    fn every_request_that_changes_the_cluster_is_audited() {
+        for api in dispatch::advertised() {
+            let is_verb = VERBS.iter().any(|verb| api.name.starts_with(verb)) && !ROUTINE.contains(&api.name);
+            let is_of_nodes = ["UpdateRaftVoter", "DeleteShareGroupState"].contains(&api.name);
+            assert_eq!(CHANGING.contains(&api.key), is_verb && !is_of_nodes, "{}", api.name);
+        }
+    }
+
+    #[test]
+    fn long_lists_and_names_are_cut() {
+        let topics = (0..RESOURCES_MAX + 3).map(|_| "é".repeat(RESOURCE_CHARS_MAX).into());
+        let request = DeleteTopicsRequest { topic_names: topics.collect(), ..Default::default() };
+        let cut = cut(resources(&request).unwrap());
+        assert_eq!((cut.len(), cut.last().unwrap().as_str()), (RESOURCES_MAX + 1, "3 more"));
+        assert_eq!(cut[0].chars().count(), RESOURCE_CHARS_MAX);
+    }
+}

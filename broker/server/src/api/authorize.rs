@@ -1,0 +1,224 @@
+//! What each request needs to be allowed, and what becomes of it otherwise.
+//!
+//! Every API of the protocol table says here what it needs ([`Guard`]); there is none without. What a client may not touch is
+//! taken out of its request before the handler sees it, and answered as refused. Permission is judged before existence, so that
+//! a topic that is hidden looks like one that is not there. Handlers whose topics depend on a session, a page or the metadata
+//! image (Fetch, ShareFetch, ShareAcknowledge, Metadata, DescribeTopicPartitions) check each topic themselves.
+//!
+//! The controller judges what brokers forward, by the principal of the client. What this process asks of itself is allowed.
+//!
+//! Source: `KafkaApis`, `ControllerApis` and `AuthHelper` of Apache Kafka 4.3.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_core::acl::{CLUSTER, Kind, Operation, Verdict};
+use milena_core::metadata::MetadataImage;
+use milena_protocol::{ErrorCode, Request, TopicId, Uuid};
+
+use crate::broker::Broker;
+use crate::config::AccessSettings;
+use crate::logging::AuditLog;
+use crate::request::RequestContext;
+
+mod cluster;
+mod configs;
+mod groups;
+mod modern_groups;
+pub(crate) mod tokens;
+mod topics;
+mod transactions;
+
+/// What a client may do.
+#[derive(Clone)]
+pub(crate) struct Access {
+    /// `None` where everything is allowed, and only the audit log wants to see it.
+    settings: Option<Arc<AccessSettings>>,
+    image: Arc<MetadataImage>,
+    principal: ByteString,
+    address: IpAddr,
+    version: i16,
+    is_at_controller: bool,
+    audit: AuditLog,
+    context: RequestContext,
+    request: &'static str,
+}
+
+impl Access {
+    /// `None` where everything is allowed, and no audit log wants to see it.
+    pub(crate) fn of(broker: &Broker, context: &RequestContext, request: &'static str) -> Option<Self> {
+        let (settings, audit) = (&broker.config.access, &broker.config.audit);
+        if context.session.is_own() || (settings.is_none() && !audit.is_on()) {
+            return None;
+        }
+        let principal = ByteString::from(context.principal.to_string());
+        let settings = settings.as_ref().filter(|it| !it.super_users.contains(&*principal)).cloned();
+        (settings.is_some() || audit.is_on()).then(|| Self {
+            settings,
+            image: broker.image_at(&context.listener),
+            principal,
+            address: context.peer.ip(),
+            version: context.version,
+            is_at_controller: context.listener.is_controller,
+            audit: audit.clone(),
+            context: context.clone(),
+            request,
+        })
+    }
+
+    /// Whether the client may do this. A denial is logged.
+    pub(crate) fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        let may = self.sees(operation, kind, name);
+        if !may {
+            self.log_denial(operation, kind, name);
+        } else if kind == Kind::Topic && matches!(operation, Operation::Read | Operation::Write) {
+            self.audit.used(&self.context, &self.principal, (operation, name));
+        }
+        may
+    }
+
+    fn log_denial(&self, operation: Operation, kind: Kind, name: &ByteString) {
+        if !self.audit.is_on() {
+            let (principal, address) = (&*self.principal, self.address);
+            tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = &**name, "denied");
+            return;
+        }
+        let rule = self.image.rules().denied_by((&self.principal, self.address), operation, (kind, name));
+        let denied = (self.request, operation, format!("{kind:?}:{name}"));
+        self.audit.denied(&self.context, &self.principal, denied, rule);
+    }
+
+    /// The same without a word, for what is left out of an answer.
+    pub(crate) fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        let Some(settings) = &self.settings else { return true };
+        let who = (&self.principal, self.address);
+        match self.image.rules().judge(who, operation, (kind, name)) {
+            Verdict::Allowed => true,
+            Verdict::Denied => false,
+            Verdict::Unruled => settings.is_open_without_rules,
+        }
+    }
+
+    pub(crate) fn may_topic(&self, operation: Operation, name: &ByteString) -> bool {
+        self.may(operation, Kind::Topic, name)
+    }
+
+    fn may_group(&self, operation: Operation, name: &ByteString) -> bool {
+        self.may(operation, Kind::Group, name)
+    }
+
+    fn may_cluster(&self, operation: Operation) -> bool {
+        self.may(operation, Kind::Cluster, &CLUSTER)
+    }
+
+    fn may_transaction(&self, operation: Operation, id: &ByteString) -> bool {
+        self.may(operation, Kind::TransactionalId, id)
+    }
+
+    /// Whether the client may do this to some topic.
+    fn may_any_topic(&self, operation: Operation) -> bool {
+        let Some(settings) = &self.settings else { return true };
+        let who = (&self.principal, self.address);
+        self.image.rules().allows_any(who, operation, Kind::Topic) || settings.is_open_without_rules
+    }
+
+    /// Checks an operation on a topic that is given by `id`, or by `name` if the id is nil.
+    ///
+    /// An unknown id is rejected here, because the handler may see newer metadata and would then use the topic unchecked.
+    pub(crate) fn check_topic(
+        &self,
+        operation: Operation,
+        name: &ByteString,
+        id: Uuid,
+    ) -> Result<(), ErrorCode> {
+        let name = if id.is_nil() {
+            name
+        } else if let Some(topic) = self.image.topic_by_id(TopicId(id)) {
+            &topic.name
+        } else {
+            return if self.settings.is_some() { Err(ErrorCode::UnknownTopicId) } else { Ok(()) };
+        };
+        // No topic has an empty name, and the handler has its own error for it.
+        if name.is_empty() || self.may_topic(operation, name) {
+            Ok(())
+        } else {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        }
+    }
+
+    /// Of the operations in a bit set, those that are allowed.
+    fn allowed(&self, operations: i32, kind: Kind, name: &ByteString) -> i32 {
+        let bits = Operation::EVERY.iter().map(|operation| (1 << *operation as i32, *operation));
+        let denied =
+            bits.filter(|(bit, operation)| operations & bit != 0 && !self.sees(*operation, kind, name));
+        denied.fold(operations, |left, (bit, _)| left & !bit)
+    }
+}
+
+/// Adds to an answer what was refused before.
+pub(crate) type Finish<R> = Box<dyn FnOnce(&mut R) + Send>;
+
+/// What becomes of a request.
+pub(crate) enum Guarded<R> {
+    /// It goes on, with what is left of it.
+    Go(Option<Finish<R>>),
+    /// It is refused as a whole.
+    Refused(R),
+    /// What is left of it goes on without an answer, and the connection ends for this reason.
+    Last(String),
+}
+
+impl<R> Guarded<R> {
+    fn then(finish: impl FnOnce(&mut R) + Send + 'static) -> Self {
+        Self::Go(Some(Box::new(finish)))
+    }
+}
+
+/// What a request needs.
+pub(crate) trait Guard: Request {
+    fn guard(&mut self, access: &Access) -> Guarded<Self::Response>;
+
+    /// Whether another node asks, which no quota holds back.
+    fn is_of_node(&self) -> bool {
+        false
+    }
+}
+
+/// Takes out what is not allowed.
+fn refused<T>(items: &mut Vec<T>, mut may: impl FnMut(&T) -> bool) -> Vec<T> {
+    let (allowed, refused) = std::mem::take(items).into_iter().partition(|item| may(item));
+    *items = allowed;
+    refused
+}
+
+/// Removes the items that fail `check`, and returns each with its error code.
+fn rejected<T>(items: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
+    let mut rejected = Vec::new();
+    for item in std::mem::take(items) {
+        match check(&item) {
+            Ok(()) => items.push(item),
+            Err(code) => rejected.push((item, code.code())),
+        }
+    }
+    rejected
+}
+
+const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+const GROUP_REFUSED: i16 = ErrorCode::GroupAuthorizationFailed.code();
+const CLUSTER_REFUSED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
+const TRANSACTION_REFUSED: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
+
+/// What Kafka says of a refusal.
+fn message(code: i16) -> Option<ByteString> {
+    let what = match code {
+        TOPIC_REFUSED => "Topic authorization failed.",
+        GROUP_REFUSED => "Group authorization failed.",
+        CLUSTER_REFUSED => "Cluster authorization failed.",
+        _ => "Transactional Id authorization failed.",
+    };
+    Some(ByteString::from_static(what))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! Requests about configurations: of topics, of groups, and of everything else by the cluster.
+
+use bytestring::ByteString;
+use milena_core::acl::Operation;
+use milena_core::metadata::ResourceType;
+use milena_protocol::messages::{alter_configs, describe_configs, incremental_alter_configs};
+
+use super::{Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused};
+
+/// The code of a refusal, if it is one.
+fn refusal(access: &Access, operation: Operation, (kind, name): (i8, &ByteString)) -> Option<i16> {
+    let (may, code) = match ResourceType::from_code(kind) {
+        Some(ResourceType::Topic) => (access.may_topic(operation, name), TOPIC_REFUSED),
+        Some(ResourceType::Group) => (access.may_group(operation, name), GROUP_REFUSED),
+        _ => (access.may_cluster(operation), CLUSTER_REFUSED),
+    };
+    (!may).then_some(code)
+}
+
+impl Guard for describe_configs::DescribeConfigsRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<describe_configs::DescribeConfigsResponse> {
+        let mut results = Vec::new();
+        refused(&mut self.resources, |it| {
+            let code = refusal(access, Operation::DescribeConfigs, (it.resource_type, &it.resource_name));
+            results.extend(code.map(|error_code| describe_configs::DescribeConfigsResult {
+                error_code,
+                error_message: message(error_code),
+                resource_type: it.resource_type,
+                resource_name: it.resource_name.clone(),
+                ..Default::default()
+            }));
+            code.is_none()
+        });
+        Guarded::then(|response: &mut describe_configs::DescribeConfigsResponse| {
+            response.results.extend(results)
+        })
+    }
+}
+
+macro_rules! alter {
+    ($($module:ident::$request:ident -> $response:ident;)*) => {
+        $(impl Guard for $module::$request {
+            fn guard(&mut self, access: &Access) -> Guarded<$module::$response> {
+                let mut responses = Vec::new();
+                refused(&mut self.resources, |it| {
+                    let code = refusal(access, Operation::AlterConfigs, (it.resource_type, &it.resource_name));
+                    responses.extend(code.map(|error_code| $module::AlterConfigsResourceResponse {
+                        error_code,
+                        error_message: message(error_code),
+                        resource_type: it.resource_type,
+                        resource_name: it.resource_name.clone(),
+                    }));
+                    code.is_none()
+                });
+                Guarded::then(|response: &mut $module::$response| response.responses.extend(responses))
+            }
+        })*
+    };
+}
+
+alter! {
+    alter_configs::AlterConfigsRequest -> AlterConfigsResponse;
+    incremental_alter_configs::IncrementalAlterConfigsRequest -> IncrementalAlterConfigsResponse;
+}

@@ -1,0 +1,271 @@
+//! Requests about groups: membership, offsets, their descriptions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+use milena_core::acl::{CLUSTER, Kind, Operation};
+use milena_protocol::messages::delete_groups::DeletableGroupResult;
+use milena_protocol::messages::describe_groups::DescribedGroup;
+use milena_protocol::messages::find_coordinator::Coordinator;
+use milena_protocol::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use milena_protocol::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use milena_protocol::messages::offset_fetch::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use milena_protocol::messages::*;
+
+use super::{
+    Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, message,
+    refused, rejected,
+};
+
+/// Requests of members, which read for the group.
+macro_rules! of_members {
+    ($($request:ident -> $response:ident { $($field:ident: $value:expr),* };)*) => {
+        $(impl Guard for $request {
+            fn guard(&mut self, access: &Access) -> Guarded<$response> {
+                match access.may_group(Operation::Read, &self.group_id) {
+                    true => Guarded::Go(None),
+                    false => Guarded::Refused($response {
+                        error_code: GROUP_REFUSED,
+                        $($field: $value,)*
+                        ..Default::default()
+                    }),
+                }
+            }
+        })*
+    };
+}
+
+of_members! {
+    JoinGroupRequest -> JoinGroupResponse { generation_id: -1, protocol_name: None };
+    SyncGroupRequest -> SyncGroupResponse {};
+    HeartbeatRequest -> HeartbeatResponse {};
+    LeaveGroupRequest -> LeaveGroupResponse {};
+}
+
+impl Guard for FindCoordinatorRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<FindCoordinatorResponse> {
+        /// The numbers of what is looked for.
+        const TRANSACTION: i8 = 1;
+        const SHARE: i8 = 2;
+        let key_type = self.key_type;
+        let may = |key: &ByteString| match key_type {
+            TRANSACTION => access.may_transaction(Operation::Describe, key),
+            SHARE => access.may_cluster(Operation::ClusterAction),
+            _ => access.may_group(Operation::Describe, key),
+        };
+        let error_code = match key_type {
+            TRANSACTION => TRANSACTION_REFUSED,
+            SHARE => CLUSTER_REFUSED,
+            _ => GROUP_REFUSED,
+        };
+        if access.version < 4 {
+            return match may(&self.key) {
+                true => Guarded::Go(None),
+                false => Guarded::Refused(FindCoordinatorResponse {
+                    error_code,
+                    error_message: message(error_code),
+                    node_id: -1,
+                    port: -1,
+                    ..Default::default()
+                }),
+            };
+        }
+        let refused = refused(&mut self.coordinator_keys, may);
+        let coordinators = refused.into_iter().map(move |key| Coordinator {
+            key,
+            error_code,
+            error_message: message(error_code),
+            node_id: -1,
+            port: -1,
+            ..Default::default()
+        });
+        Guarded::then(move |response: &mut FindCoordinatorResponse| {
+            response.coordinators.extend(coordinators)
+        })
+    }
+}
+
+impl Guard for DescribeGroupsRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<DescribeGroupsResponse> {
+        let refused = refused(&mut self.groups, |group| access.may_group(Operation::Describe, group));
+        let (is_asked, access) = (self.include_authorized_operations, access.clone());
+        Guarded::then(move |response: &mut DescribeGroupsResponse| {
+            for group in response.groups.iter_mut().filter(|_| is_asked) {
+                group.authorized_operations =
+                    access.allowed(group.authorized_operations, Kind::Group, &group.group_id);
+            }
+            let described = |group_id| DescribedGroup {
+                error_code: GROUP_REFUSED,
+                error_message: message(GROUP_REFUSED),
+                group_id,
+                ..Default::default()
+            };
+            response.groups.extend(refused.into_iter().map(described));
+        })
+    }
+}
+
+impl Guard for DeleteGroupsRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<DeleteGroupsResponse> {
+        let refused = refused(&mut self.groups_names, |group| access.may_group(Operation::Delete, group));
+        let results =
+            refused.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code: GROUP_REFUSED });
+        Guarded::then(|response: &mut DeleteGroupsResponse| response.results.extend(results))
+    }
+}
+
+impl Guard for ListGroupsRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<ListGroupsResponse> {
+        if access.sees(Operation::Describe, Kind::Cluster, &CLUSTER) {
+            return Guarded::Go(None);
+        }
+        let access = access.clone();
+        Guarded::then(move |response: &mut ListGroupsResponse| {
+            response.groups.retain(|group| access.sees(Operation::Describe, Kind::Group, &group.group_id));
+        })
+    }
+}
+
+impl Guard for OffsetCommitRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<OffsetCommitResponse> {
+        let answer = |topic: offset_commit::OffsetCommitRequestTopic, error_code| OffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|it| OffsetCommitResponsePartition { partition_index: it.partition_index, error_code })
+                .collect(),
+        };
+        if !access.may_group(Operation::Read, &self.group_id) {
+            let topics = std::mem::take(&mut self.topics).into_iter();
+            let topics = topics.map(|topic| answer(topic, GROUP_REFUSED)).collect();
+            return Guarded::Refused(OffsetCommitResponse { topics, ..Default::default() });
+        }
+        let refused = rejected(&mut self.topics, |topic| {
+            access.check_topic(Operation::Read, &topic.name, topic.topic_id)
+        });
+        Guarded::then(move |response: &mut OffsetCommitResponse| {
+            response.topics.extend(refused.into_iter().map(|(topic, code)| answer(topic, code)));
+        })
+    }
+}
+
+impl Guard for OffsetDeleteRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<OffsetDeleteResponse> {
+        if !access.may_group(Operation::Delete, &self.group_id) {
+            return Guarded::Refused(OffsetDeleteResponse {
+                error_code: GROUP_REFUSED,
+                ..Default::default()
+            });
+        }
+        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
+        let topics = refused.into_iter().map(|topic| OffsetDeleteResponseTopic {
+            name: topic.name,
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|it| OffsetDeleteResponsePartition {
+                    partition_index: it.partition_index,
+                    error_code: TOPIC_REFUSED,
+                })
+                .collect(),
+        });
+        Guarded::then(|response: &mut OffsetDeleteResponse| {
+            if response.error_code == 0 {
+                response.topics.extend(topics);
+            }
+        })
+    }
+}
+
+impl Guard for OffsetFetchRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<OffsetFetchResponse> {
+        if access.version < 8 { one_group(self, access) } else { many_groups(self, access) }
+    }
+}
+
+fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
+    let refuse = |error_code| {
+        move |partition_index: &i32| OffsetFetchResponsePartition {
+            partition_index: *partition_index,
+            committed_offset: -1,
+            committed_leader_epoch: -1,
+            metadata: Some(ByteString::new()),
+            error_code,
+        }
+    };
+    if !access.may_group(Operation::Describe, &request.group_id) {
+        // Versions before 2 have no code of the whole.
+        let topics = request.topics.take().into_iter().flatten().filter(|_| access.version < 2);
+        let topics = topics.map(|topic| OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions: topic.partition_indexes.iter().map(refuse(GROUP_REFUSED)).collect(),
+        });
+        let topics = topics.collect();
+        return Guarded::Refused(OffsetFetchResponse {
+            topics,
+            error_code: GROUP_REFUSED,
+            ..Default::default()
+        });
+    }
+    let Some(topics) = &mut request.topics else {
+        let access = access.clone();
+        return Guarded::then(move |response: &mut OffsetFetchResponse| {
+            response.topics.retain(|topic| access.sees(Operation::Describe, Kind::Topic, &topic.name));
+        });
+    };
+    let refused = refused(topics, |topic| access.may_topic(Operation::Describe, &topic.name));
+    Guarded::then(move |response: &mut OffsetFetchResponse| {
+        response.topics.extend(refused.into_iter().map(|topic| OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions: topic.partition_indexes.iter().map(refuse(TOPIC_REFUSED)).collect(),
+        }));
+    })
+}
+
+fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
+    // The handler answers only the first entry of each group.
+    let mut seen = BTreeSet::new();
+    request.groups.retain(|group| seen.insert(group.group_id.clone()));
+    let mut of_groups = BTreeMap::new();
+    let refused_groups =
+        refused(&mut request.groups, |group| access.may_group(Operation::Describe, &group.group_id));
+    for group in &mut request.groups {
+        let Some(topics) = &mut group.topics else { continue };
+        let topics =
+            rejected(topics, |topic| access.check_topic(Operation::Describe, &topic.name, topic.topic_id));
+        let topics = topics.into_iter().map(|(topic, error_code)| OffsetFetchResponseTopics {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: topic
+                .partition_indexes
+                .iter()
+                .map(|index| OffsetFetchResponsePartitions {
+                    partition_index: *index,
+                    committed_offset: -1,
+                    committed_leader_epoch: -1,
+                    metadata: Some(ByteString::new()),
+                    error_code,
+                })
+                .collect(),
+        });
+        of_groups.insert(group.group_id.clone(), topics.collect::<Vec<_>>());
+    }
+    let access = access.clone();
+    Guarded::then(move |response: &mut OffsetFetchResponse| {
+        for group in &mut response.groups {
+            // The handler sets the name in every version, except for an unknown id.
+            group.topics.retain(|topic| topic.name.is_empty() || access.lists_topic(&topic.name));
+            group.topics.extend(of_groups.remove(&group.group_id).unwrap_or_default());
+        }
+        response.groups.extend(refused_groups.into_iter().map(|group| OffsetFetchResponseGroup {
+            group_id: group.group_id,
+            error_code: GROUP_REFUSED,
+            ..Default::default()
+        }));
+    })
+}

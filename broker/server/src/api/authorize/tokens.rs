@@ -1,0 +1,71 @@
+//! Requests about delegation tokens. Those of a client itself need no permission.
+
+use bytestring::ByteString;
+use milena_core::acl::{Kind, Operation};
+use milena_core::principal::Principal;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::*;
+
+use super::{Access, Guard, Guarded};
+
+/// Whose token is asked for.
+pub(crate) fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> Principal {
+    match &request.owner_principal_name {
+        Some(name) if !name.is_empty() => {
+            let kind = request.owner_principal_type.clone().unwrap_or_default();
+            Principal { kind, name: name.clone(), by_token: false }
+        }
+        _ => requester.clone(),
+    }
+}
+
+/// The answer where there is no token.
+pub(crate) fn refused(
+    owner: &Principal,
+    requester: &Principal,
+    code: ErrorCode,
+) -> CreateDelegationTokenResponse {
+    CreateDelegationTokenResponse {
+        error_code: code.code(),
+        principal_type: owner.kind.clone(),
+        principal_name: owner.name.clone(),
+        token_requester_principal_type: requester.kind.clone(),
+        token_requester_principal_name: requester.name.clone(),
+        issue_timestamp_ms: -1,
+        expiry_timestamp_ms: -1,
+        max_timestamp_ms: -1,
+        ..Default::default()
+    }
+}
+
+impl Guard for CreateDelegationTokenRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<CreateDelegationTokenResponse> {
+        let requester = &access.context.principal;
+        let owner = owner(self, requester);
+        let may = || access.may(Operation::CreateTokens, Kind::User, &owner.to_string().into());
+        // The handler has another refusal for connections that may have no tokens.
+        if !access.context.may_have_tokens() || owner.is_same_user(requester) || may() {
+            return Guarded::Go(None);
+        }
+        Guarded::Refused(refused(&owner, requester, ErrorCode::DelegationTokenAuthorizationFailed))
+    }
+}
+
+impl Guard for DescribeDelegationTokenRequest {
+    fn guard(&mut self, access: &Access) -> Guarded<DescribeDelegationTokenResponse> {
+        let access = access.clone();
+        Guarded::then(move |response: &mut DescribeDelegationTokenResponse| {
+            response.tokens.retain(|token| {
+                let is_own = |kind: &ByteString, name: &ByteString| {
+                    (kind, name) == (&access.context.principal.kind, &access.context.principal.name)
+                };
+                let owner = format!("{}:{}", token.principal_type, token.principal_name).into();
+                is_own(&token.principal_type, &token.principal_name)
+                    || is_own(&token.token_requester_principal_type, &token.token_requester_principal_name)
+                    || token.renewers.iter().any(|it| is_own(&it.principal_type, &it.principal_name))
+                    || access.sees(Operation::Describe, Kind::DelegationToken, &token.token_id)
+                    || access.sees(Operation::DescribeTokens, Kind::User, &owner)
+            });
+        })
+    }
+}

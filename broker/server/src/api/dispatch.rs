@@ -1,0 +1,352 @@
+//! The protocol table: which request goes to which handler, and what ApiVersions advertises.
+//!
+//! One line per API. A key or version outside the table closes the connection with one log line, as Apache Kafka does;
+//! only ApiVersions answers a version it does not know (KIP-511), because that is how clients find out.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use milena_protocol::frames::{self, RequestFrame};
+use milena_protocol::messages::{
+    self, ApiVersionsRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
+use milena_protocol::{Encoder, Message, Request};
+
+use crate::api::authorize::{Access, Guard, Guarded};
+use crate::api::forward::forward;
+use crate::api::handlers;
+use crate::broker::Broker;
+use crate::config::Listener;
+use crate::request::{Answer, Close, Handler, Origin, RequestContext, Response, Turn};
+
+/// Size of the header of a request, without the client id.
+const HEADER_BYTES: usize = 10;
+
+/// Requests that are no use of the broker yet.
+const OF_LOGIN: [i16; 2] = [SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY];
+
+/// An API of the table.
+#[derive(Debug, Clone)]
+pub(crate) struct Advertised {
+    pub(crate) key: i16,
+    pub(crate) name: &'static str,
+    pub(crate) versions: RangeInclusive<i16>,
+    pub(crate) reach: Reach,
+}
+
+/// Listeners that serve an API: of brokers, of controllers, or both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// Brokers' listeners.
+    B,
+    /// Controllers' listeners.
+    C,
+    /// Both; whoever is asked answers.
+    BC,
+    /// Both; only the active controller answers, to which brokers forward.
+    A,
+    /// The same, but a broker has a say first: its handler forwards what is left.
+    F,
+}
+
+impl Reach {
+    /// Whether `listener` serves it.
+    pub(crate) fn includes(self, listener: &Listener) -> bool {
+        match self {
+            Self::B => !listener.is_controller,
+            Self::C => listener.is_controller,
+            Self::BC | Self::A | Self::F => true,
+        }
+    }
+
+    /// Whether brokers forward it.
+    fn is_forwarded(self) -> bool {
+        matches!(self, Self::A | Self::F)
+    }
+}
+
+/// An API of the table, with its handler.
+trait Served: Guard + Request<Response: Send> + Send + Sync + 'static {
+    const REACH: Reach;
+
+    fn handle(
+        broker: &Arc<Broker>,
+        context: &RequestContext,
+        request: Self,
+    ) -> impl Future<Output = Answer<Self::Response>> + Send;
+}
+
+/// The road of every request: decode, forward or judge and handle, throttle, encode.
+fn serve<R: Served>(
+    broker: Arc<Broker>,
+    context: RequestContext,
+    frame: RequestFrame,
+) -> Result<Response, Close> {
+    let request: R = decode(&frame)?;
+    let changes = broker.config.audit.changes(&context, name::<R>(), &request);
+    let is_exempt = R::REACH == Reach::C || OF_LOGIN.contains(&R::KEY) || request.is_of_node();
+    let answered = async move {
+        let mut is_denied = false;
+        let mut answer = answer(&broker, &context, request, &mut is_denied).await?;
+        // Any client can send a request of a node. As in Kafka, a denied one counts against its quota.
+        match is_exempt && !is_denied {
+            true => broker.quotas.exempt(&context),
+            false => throttle::<R>(&broker, &context, &frame, &mut answer),
+        }
+        respond(&frame, answer)
+    };
+    let Some(changes) = changes else { return Ok(Box::pin(answered)) };
+    Ok(Box::pin(async move {
+        let response = answered.await;
+        if let Ok(Some(response)) = &response {
+            changes.answered(response.errors().keys().copied());
+        }
+        response
+    }))
+}
+
+async fn answer<R: Served>(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    mut request: R,
+    is_denied: &mut bool,
+) -> Result<Answer<R::Response>, Close> {
+    // Where the active controller alone may answer, and is elsewhere, its answer is passed on.
+    let forwarded = match R::REACH {
+        Reach::A => forward(broker, context, &request).await,
+        _ => None,
+    };
+    if let Some(response) = forwarded {
+        return Ok(Answer::Send(response));
+    }
+    let guarded = Access::of(broker, context, name::<R>()).map(|access| request.guard(&access));
+    let finish = match guarded {
+        None => None,
+        Some(Guarded::Go(finish)) => finish,
+        Some(Guarded::Refused(response)) => {
+            *is_denied = true;
+            return Ok(Answer::Send(response));
+        }
+        Some(Guarded::Last(reason)) => {
+            R::handle(broker, context, request).await;
+            return Err(Close::because(reason));
+        }
+    };
+    let mut answer = R::handle(broker, context, request).await;
+    if let (Answer::Send(response), Some(finish)) = (&mut answer, finish) {
+        finish(response);
+    }
+    Ok(answer)
+}
+
+/// Charges a request to the quotas of its client, who is told to wait where that is too much.
+fn throttle<R: Served>(
+    broker: &Broker,
+    context: &RequestContext,
+    frame: &RequestFrame,
+    answer: &mut Answer<R::Response>,
+) {
+    let told = match answer {
+        Answer::Send(response) => response.throttle_time_ms(),
+        Answer::Silent => None,
+        Answer::Close(_) => return,
+    };
+    if let (Reach::A, Some(pause_ms)) = (R::REACH, &told) {
+        broker.quotas.mutations_paused(context, **pause_ms);
+    }
+    let produced_bytes =
+        (R::KEY == ProduceRequest::KEY).then(|| HEADER_BYTES + context.client_id.len() + frame.body.len());
+    broker.quotas.throttle(context, produced_bytes, told);
+}
+
+/// The name of an API, without the word `Request`.
+fn name<R: Request>() -> &'static str {
+    R::NAME.trim_end_matches("Request")
+}
+
+macro_rules! apis {
+    ($($request:ident, $versions:expr, $reach:ident => $module:ident;)*) => {
+        /// Every API of the table, by key.
+        pub(crate) fn advertised() -> Vec<Advertised> {
+            vec![$(Advertised {
+                key: <messages::$request>::KEY,
+                name: name::<messages::$request>(),
+                versions: $versions,
+                reach: Reach::$reach,
+            }),*]
+        }
+
+        /// The newest version of an API that is served.
+        pub(crate) fn newest(key: i16) -> i16 {
+            match key {
+                $(<messages::$request>::KEY => *$versions.end(),)*
+                _ => 0,
+            }
+        }
+
+        $(impl Served for messages::$request {
+            const REACH: Reach = Reach::$reach;
+
+            async fn handle(
+                broker: &Arc<Broker>,
+                context: &RequestContext,
+                request: Self,
+            ) -> Answer<Self::Response> {
+                handlers::$module::handle(broker, context, request).await.into()
+            }
+        })*
+
+        fn start(broker: Arc<Broker>, context: RequestContext, frame: RequestFrame) -> Result<Response, Close> {
+            match frame.key {
+                $(<messages::$request>::KEY if $versions.contains(&frame.version) && Reach::$reach.includes(&context.listener) => {
+                    serve::<messages::$request>(broker, context, frame)
+                })*
+                _ => Err(Close::because(unsupported(&frame))),
+            }
+        }
+    };
+}
+
+apis! {
+    ProduceRequest, 0..=13, B => produce;
+    FetchRequest, 4..=18, BC => fetch;
+    ListOffsetsRequest, 1..=11, B => list_offsets;
+    MetadataRequest, 0..=13, B => metadata;
+    OffsetCommitRequest, 2..=10, B => offset_commit;
+    OffsetFetchRequest, 1..=10, B => offset_fetch;
+    FindCoordinatorRequest, 0..=6, B => find_coordinator;
+    JoinGroupRequest, 0..=9, B => join_group;
+    HeartbeatRequest, 0..=4, B => heartbeat;
+    LeaveGroupRequest, 0..=5, B => leave_group;
+    SyncGroupRequest, 0..=5, B => sync_group;
+    DescribeGroupsRequest, 0..=6, B => describe_groups;
+    ListGroupsRequest, 0..=5, B => list_groups;
+    SaslHandshakeRequest, 0..=1, BC => sasl_handshake;
+    ApiVersionsRequest, 0..=4, BC => api_versions;
+    CreateTopicsRequest, 2..=7, A => create_topics;
+    DeleteTopicsRequest, 1..=6, A => delete_topics;
+    DeleteRecordsRequest, 0..=2, B => delete_records;
+    InitProducerIdRequest, 0..=5, B => init_producer_id;
+    OffsetForLeaderEpochRequest, 2..=4, B => offset_for_leader_epoch;
+    AddPartitionsToTxnRequest, 0..=5, B => add_partitions_to_txn;
+    AddOffsetsToTxnRequest, 0..=4, B => add_offsets_to_txn;
+    EndTxnRequest, 0..=5, B => end_txn;
+    WriteTxnMarkersRequest, 1..=2, B => write_txn_markers;
+    TxnOffsetCommitRequest, 0..=5, B => txn_offset_commit;
+    DescribeAclsRequest, 1..=3, BC => describe_acls;
+    CreateAclsRequest, 1..=3, A => create_acls;
+    DeleteAclsRequest, 1..=3, A => delete_acls;
+    DescribeConfigsRequest, 1..=4, BC => describe_configs;
+    AlterConfigsRequest, 0..=2, F => alter_configs;
+    AlterReplicaLogDirsRequest, 1..=2, B => alter_replica_log_dirs;
+    DescribeLogDirsRequest, 1..=5, B => describe_log_dirs;
+    SaslAuthenticateRequest, 0..=2, BC => sasl_authenticate;
+    CreatePartitionsRequest, 0..=3, A => create_partitions;
+    CreateDelegationTokenRequest, 1..=3, F => create_delegation_token;
+    RenewDelegationTokenRequest, 1..=2, F => renew_delegation_token;
+    ExpireDelegationTokenRequest, 1..=2, F => expire_delegation_token;
+    DescribeDelegationTokenRequest, 1..=3, BC => describe_delegation_token;
+    DeleteGroupsRequest, 0..=2, B => delete_groups;
+    IncrementalAlterConfigsRequest, 0..=1, F => incremental_alter_configs;
+    OffsetDeleteRequest, 0..=0, B => offset_delete;
+    DescribeClientQuotasRequest, 0..=1, B => describe_client_quotas;
+    AlterClientQuotasRequest, 0..=1, A => alter_client_quotas;
+    DescribeUserScramCredentialsRequest, 0..=0, BC => describe_user_scram_credentials;
+    AlterUserScramCredentialsRequest, 0..=0, A => alter_user_scram_credentials;
+    VoteRequest, 0..=2, C => vote;
+    BeginQuorumEpochRequest, 0..=1, C => begin_quorum_epoch;
+    EndQuorumEpochRequest, 0..=1, C => end_quorum_epoch;
+    DescribeQuorumRequest, 0..=2, A => describe_quorum;
+    UpdateFeaturesRequest, 0..=2, A => update_features;
+    FetchSnapshotRequest, 0..=1, C => fetch_snapshot;
+    DescribeClusterRequest, 0..=2, BC => describe_cluster;
+    BrokerRegistrationRequest, 0..=4, C => broker_registration;
+    BrokerHeartbeatRequest, 0..=2, C => broker_heartbeat;
+    UnregisterBrokerRequest, 0..=0, A => unregister_broker;
+    ControllerRegistrationRequest, 0..=0, C => controller_registration;
+    AlterPartitionRequest, 2..=3, C => alter_partition;
+    AssignReplicasToDirsRequest, 0..=0, C => assign_replicas_to_dirs;
+    AlterPartitionReassignmentsRequest, 0..=1, A => alter_partition_reassignments;
+    ListPartitionReassignmentsRequest, 0..=0, A => list_partition_reassignments;
+    ElectLeadersRequest, 0..=2, A => elect_leaders;
+    ListConfigResourcesRequest, 0..=1, B => list_config_resources;
+    DescribeProducersRequest, 0..=0, B => describe_producers;
+    EnvelopeRequest, 0..=0, C => envelope;
+    DescribeTransactionsRequest, 0..=0, B => describe_transactions;
+    ListTransactionsRequest, 0..=2, B => list_transactions;
+    AllocateProducerIdsRequest, 0..=0, C => allocate_producer_ids;
+    DescribeTopicPartitionsRequest, 0..=0, B => describe_topic_partitions;
+    AddRaftVoterRequest, 0..=1, A => add_raft_voter;
+    RemoveRaftVoterRequest, 0..=0, A => remove_raft_voter;
+    UpdateRaftVoterRequest, 0..=0, C => update_raft_voter;
+    ConsumerGroupHeartbeatRequest, 0..=1, B => consumer_group_heartbeat;
+    ConsumerGroupDescribeRequest, 0..=1, B => consumer_group_describe;
+    ShareGroupHeartbeatRequest, 1..=1, B => share_group_heartbeat;
+    ShareGroupDescribeRequest, 1..=1, B => share_group_describe;
+    ShareFetchRequest, 1..=2, B => share_fetch;
+    ShareAcknowledgeRequest, 1..=2, B => share_acknowledge;
+    InitializeShareGroupStateRequest, 0..=0, B => share_group_state;
+    ReadShareGroupStateRequest, 0..=0, B => share_group_state;
+    WriteShareGroupStateRequest, 0..=1, B => share_group_state;
+    DeleteShareGroupStateRequest, 0..=0, B => share_group_state;
+    ReadShareGroupStateSummaryRequest, 0..=1, B => share_group_state;
+    DescribeShareGroupOffsetsRequest, 0..=1, B => describe_share_group_offsets;
+    AlterShareGroupOffsetsRequest, 0..=0, B => alter_share_group_offsets;
+    DeleteShareGroupOffsetsRequest, 0..=0, B => delete_share_group_offsets;
+}
+
+/// Whether brokers forward requests of `key` to the active controller.
+pub(crate) fn is_forwarded(key: i16) -> bool {
+    advertised().iter().any(|api| api.key == key && api.reach.is_forwarded())
+}
+
+impl Handler for Broker {
+    fn newest(&self, key: i16) -> i16 {
+        newest(key)
+    }
+
+    fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<Response, Close> {
+        dispatch(&self, origin, Turn::default(), frame)
+    }
+}
+
+/// Starts the handler of `frame`. The future does its ordered part in its first poll.
+pub(crate) fn dispatch(
+    broker: &Arc<Broker>,
+    origin: &Origin,
+    turn: Turn,
+    frame: RequestFrame,
+) -> Result<Response, Close> {
+    if frame.key == ApiVersionsRequest::KEY && !(0..=4).contains(&frame.version) {
+        let frame = RequestFrame { version: 0, ..frame };
+        let response = respond(&frame, Answer::Send(handlers::api_versions::unknown_version(origin)));
+        return Ok(Box::pin(std::future::ready(response)));
+    }
+    let client_id = frame.client_id.clone().unwrap_or_default();
+    start(broker.clone(), RequestContext::new(origin, (frame.version, client_id), turn), frame)
+}
+
+/// A message of a login that came without a request around it.
+pub(crate) fn bare_message(broker: &Arc<Broker>, origin: &Origin, turn: Turn, message: Bytes) -> Response {
+    let context = RequestContext::new(origin, (0, ByteString::new()), turn);
+    handlers::sasl_authenticate::handle_bare(broker.clone(), context, message)
+}
+
+fn decode<R: Request>(frame: &RequestFrame) -> Result<R, Close> {
+    frames::decode_request(frame)
+        .map_err(|error| Close::because(format!("{} version {}: {error}", R::NAME, frame.version)))
+}
+
+fn respond<R: Message>(frame: &RequestFrame, answer: Answer<R>) -> Result<Option<Encoder>, Close> {
+    match answer {
+        Answer::Send(response) => Ok(Some(frames::response_frame(frame, &response))),
+        Answer::Silent => Ok(None),
+        Answer::Close(reason) => Err(Close::because(reason)),
+    }
+}
+
+fn unsupported(frame: &RequestFrame) -> String {
+    format!("request of key {} version {} is not served on this listener", frame.key, frame.version)
+}

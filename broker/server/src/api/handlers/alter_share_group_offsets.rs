@@ -1,0 +1,48 @@
+//! AlterShareGroupOffsets (key 91, version 0): set the start offsets of a share group, and forget its deliveries.
+//!
+//! - A group with members is NON_EMPTY_GROUP. An unknown group is created.
+//! - An unknown partition is UNKNOWN_TOPIC_OR_PARTITION; the others are set all the same.
+
+use std::sync::Arc;
+
+use milena_core::group::{AlterStarts, ModernType};
+use milena_protocol::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest as Request, AlterShareGroupOffsetsResponse as Response,
+    AlterShareGroupOffsetsResponsePartition as Partition, AlterShareGroupOffsetsResponseTopic as Topic,
+};
+use milena_protocol::{ErrorCode, Offset, PartitionIndex};
+
+use crate::api::handlers::modern_groups::{UNKNOWN_PARTITION, ask, initialize, refused};
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
+    let (image, group, mut starts, mut responses) =
+        (broker.image(), request.group_id, Vec::new(), Vec::new());
+    for asked in request.topics {
+        let topic = image.topic(&asked.topic_name);
+        let partitions = asked.partitions.iter().map(|asked| {
+            let (partition_index, index) = (asked.partition_index, PartitionIndex(asked.partition_index));
+            let Some(topic) = topic.filter(|topic| topic.partition(index).is_some()) else {
+                let error_code = ErrorCode::UnknownTopicOrPartition.code();
+                return Partition {
+                    partition_index,
+                    error_code,
+                    error_message: Some(UNKNOWN_PARTITION.into()),
+                };
+            };
+            starts.push(((topic.id, index), Offset(asked.start_offset)));
+            Partition { partition_index, ..Partition::default() }
+        });
+        let topic_id = topic.map(|topic| topic.id.0).unwrap_or_default();
+        responses.push(Topic { topic_id, partitions: partitions.collect(), topic_name: asked.topic_name });
+    }
+    let altered = async {
+        let work = ask(broker, ModernType::Share, &group, AlterStarts(group.clone(), starts)).await?;
+        initialize(broker, &group, work).await
+    };
+    match altered.await {
+        Ok(()) => Response { responses, ..Response::default() },
+        Err(refusal) => refused!(Response, refusal),
+    }
+}

@@ -1,0 +1,21 @@
+//! ConsumerGroupDescribe (key 69, versions 0-1): epochs and members of consumer groups, each member with assignment and target.
+//!
+//! - An unknown group and a group of another type are GROUP_ID_NOT_FOUND; clients then try DescribeGroups.
+//! - Version 1 says which members speak the classic protocol (KIP-1099).
+
+use std::sync::Arc;
+
+use milena_core::group::ModernType;
+use milena_protocol::messages::{
+    ConsumerGroupDescribeRequest as Request, ConsumerGroupDescribeResponse as Response,
+};
+
+use crate::api::handlers::modern_groups::describe;
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
+    let groups =
+        describe(broker, ModernType::Consumer, request.group_ids, request.include_authorized_operations);
+    Response { groups: groups.await, ..Response::default() }
+}

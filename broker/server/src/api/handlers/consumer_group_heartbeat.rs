@@ -1,0 +1,79 @@
+//! ConsumerGroupHeartbeat (key 68, versions 0-1): join, stay in or leave a consumer group, and get partitions (KIP-848).
+//!
+//! - A field without a value means "as before", in the request and in the response.
+//! - In version 0 the broker names a new member; from version 1 on the client does (KIP-1082).
+//! - Version 1 subscribes by a regular expression too. It matches the topics that the client may describe.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_core::acl::{Kind, Operation};
+use milena_core::controller::Refusal;
+use milena_core::group::{ModernType, ResolvedPattern, by_topic, compile_pattern};
+use milena_protocol::ids::base64;
+use milena_protocol::messages::consumer_group_heartbeat::{
+    Assignment, ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
+    ResponseTopicPartitions,
+};
+use milena_protocol::{ErrorCode, Uuid};
+
+use crate::api::authorize::Access;
+use crate::api::handlers::modern_groups::{self, refused};
+use crate::broker::Broker;
+use crate::request::RequestContext;
+use crate::runtime::task::spawn_blocking;
+
+pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    heartbeat(broker, context, request).await.unwrap_or_else(|refusal| refused!(Response, refusal))
+}
+
+async fn heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: Request,
+) -> Result<Response, Refusal> {
+    if context.version == 0 && request.member_epoch == 0 && request.member_id.is_empty() {
+        request.member_id = base64(Uuid::new_v4()).into();
+    }
+    if let Some(pattern) = request.subscribed_topic_regex.as_ref().filter(|pattern| !pattern.is_empty()) {
+        compile_pattern(pattern).map_err(|reason| {
+            let message =
+                format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.");
+            Refusal::new(ErrorCode::InvalidRegularExpression, message)
+        })?;
+    }
+    let (group, member) = (request.group_id.clone(), request.member_id.clone());
+    let membership = modern_groups::heartbeat(broker, context, ModernType::Consumer, request).await?;
+    if let Some(pattern) = membership.unresolved {
+        resolve(broker, context, group, pattern).await;
+    }
+    let topic = |(topic_id, partitions)| ResponseTopicPartitions { topic_id, partitions };
+    Ok(Response {
+        member_id: Some(member),
+        member_epoch: membership.epoch,
+        heartbeat_interval_ms: membership.interval_ms,
+        assignment: membership
+            .assignment
+            .map(|all| Assignment { topic_partitions: by_topic(all).map(topic).collect() }),
+        ..Response::default()
+    })
+}
+
+/// After a failure the coordinator asks a later heartbeat again.
+async fn resolve(broker: &Broker, context: &RequestContext, group: ByteString, pattern: ByteString) {
+    let (image, access) = (broker.image(), Access::of(broker, context, "ConsumerGroupHeartbeat"));
+    let resolved = spawn_blocking(move || {
+        let expression = compile_pattern(&pattern);
+        let is_match = |name: &ByteString| {
+            expression.as_ref().is_ok_and(|expression| expression.is_match(name))
+                && access.as_ref().is_none_or(|access| access.sees(Operation::Describe, Kind::Topic, name))
+        };
+        let topics = image.topics().map(|topic| topic.name.clone()).filter(is_match).collect();
+        ResolvedPattern { group, pattern, topics, version: image.next_offset() }
+    });
+    if let Ok(resolved) = resolved.await
+        && let Err(code) = broker.coordinators.call(&resolved.group.clone(), resolved).await
+    {
+        tracing::debug!(%code, "the topics of a regular expression are not stored");
+    }
+}

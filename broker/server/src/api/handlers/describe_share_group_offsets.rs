@@ -1,0 +1,118 @@
+//! DescribeShareGroupOffsets (key 90, versions 0-1): the start offsets of share groups.
+//!
+//! - Without a list of topics the response has every partition that the group has a state for.
+//! - A partition without a start, and an unknown one, have offset -1.
+//! - Version 1 has the lag: the records from the start on that are not finished (KIP-1226).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use futures::{StreamExt as _, stream};
+use milena_core::controller::Refusal;
+use milena_core::group::{ModernType, SharedStep, by_topic};
+use milena_core::metadata::TopicImage;
+use milena_core::metadata::topic_name::SHARE_GROUP_STATE;
+use milena_core::share::ShareKey;
+use milena_protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsRequestGroup as AskedGroup,
+    DescribeShareGroupOffsetsRequestTopic as AskedTopic, DescribeShareGroupOffsetsResponse as Response,
+    DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
+    DescribeShareGroupOffsetsResponseTopic as Topic,
+};
+use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
+
+use crate::api::handlers::modern_groups::{PARTITIONS_AT_ONCE, check_enabled, refused, shared};
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+/// The timestamp with which ListOffsets asks for the high watermark.
+const LATEST: i64 = -1;
+
+pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
+    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    for AskedGroup { group_id, topics } in request.groups {
+        if seen.insert(group_id.clone()) {
+            groups.push(match describe(broker, &group_id, topics).await {
+                Ok(topics) => Group { group_id, topics, ..Group::default() },
+                Err(refusal) => Group { group_id, ..refused!(Group, refusal) },
+            });
+        }
+    }
+    Response { groups, ..Response::default() }
+}
+
+async fn describe(
+    broker: &Broker,
+    group: &ByteString,
+    asked: Option<Vec<AskedTopic>>,
+) -> Result<Vec<Topic>, Refusal> {
+    check_enabled(broker, ModernType::Share)?;
+    let asked = match asked {
+        Some(asked) => asked,
+        None => initialized(broker, group).await?,
+    };
+    let (image, mut topics) = (broker.image(), Vec::new());
+    for AskedTopic { topic_name, partitions } in asked {
+        let topic = image.topic(&topic_name);
+        let stored = topic.filter(|_| image.topic(SHARE_GROUP_STATE).is_some());
+        let partitions = stream::iter(partitions).map(|partition_index| async move {
+            let found = partition(broker, group, stored, PartitionIndex(partition_index)).await;
+            Partition { partition_index, ..found.unwrap_or_else(|code| refused!(Partition, code.into())) }
+        });
+        let partitions = partitions.buffered(PARTITIONS_AT_ONCE).collect().await;
+        topics.push(Topic {
+            topic_name,
+            topic_id: topic.map(|topic| topic.id.0).unwrap_or_default(),
+            partitions,
+        });
+    }
+    Ok(topics)
+}
+
+async fn initialized(broker: &Broker, group: &ByteString) -> Result<Vec<AskedTopic>, Refusal> {
+    let partitions = match shared(broker, group, SharedStep::List).await {
+        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => return Ok(Vec::new()),
+        listed => listed?,
+    };
+    let image = broker.image();
+    let named = |(id, partitions)| {
+        Some(AskedTopic { topic_name: image.topic_by_id(TopicId(id))?.name.clone(), partitions })
+    };
+    Ok(by_topic(partitions).filter_map(named).collect())
+}
+
+async fn partition(
+    broker: &Broker,
+    group: &str,
+    topic: Option<&TopicImage>,
+    index: PartitionIndex,
+) -> Result<Partition, ErrorCode> {
+    let Some((topic, placed)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
+        return Ok(Partition { start_offset: -1, ..Partition::default() });
+    };
+    let stored = broker.shares.persister.summary(&ShareKey::new(group, (topic.id, index))).await?;
+    let found = Partition {
+        start_offset: stored.start_offset,
+        leader_epoch: stored.leader_epoch,
+        ..Partition::default()
+    };
+    if stored.start_offset < 0 || stored.delivery_complete_count < 0 {
+        return Ok(found);
+    }
+    let partitions =
+        vec![ListOffsetsPartition { partition_index: index.0, timestamp: LATEST, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: topic.name.clone(), partitions }];
+    let listed = broker
+        .channel
+        .send(placed.leader, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
+        .await;
+    let end = listed
+        .ok()
+        .and_then(|mut listed| listed.topics.pop()?.partitions.pop())
+        .ok_or(ErrorCode::LeaderNotAvailable)?;
+    let lag =
+        end.offset.saturating_sub(stored.start_offset).saturating_sub(stored.delivery_complete_count.into());
+    if end.error_code == 0 { Ok(Partition { lag: lag.max(0), ..found }) } else { Err(end.error_code.into()) }
+}

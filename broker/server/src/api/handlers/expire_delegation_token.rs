@@ -1,0 +1,44 @@
+//! ExpireDelegationToken (key 40, versions 1-2): a token ends earlier, or at once where the period is negative.
+//!
+//! The same errors as of RenewDelegationToken. A token that has expired can still be removed.
+
+use std::sync::Arc;
+
+use milena_core::controller::ExpireToken;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
+
+use super::renew_delegation_token::{NEVER, find};
+use crate::api::forward::forward;
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: ExpireDelegationTokenRequest,
+) -> ExpireDelegationTokenResponse {
+    let refused = |code: ErrorCode| ExpireDelegationTokenResponse {
+        error_code: code.code(),
+        expiry_timestamp_ms: NEVER,
+        ..Default::default()
+    };
+    if !context.may_have_tokens() {
+        return refused(ErrorCode::DelegationTokenRequestNotAllowed);
+    }
+    if let Some(answer) = forward(broker, context, &request).await {
+        return answer;
+    }
+    let (token_id, period_ms) = match find(broker, request.hmac).await {
+        Ok(id) => (id, request.expiry_time_period_ms),
+        Err(code) => return refused(code),
+    };
+    let requester = context.principal.to_string().into();
+    let expired = broker.quorum.submit(ExpireToken { token_id, requester, period_ms }).await;
+    match expired.and_then(|expires_at| expires_at) {
+        Ok(expiry_timestamp_ms) => {
+            ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }
+        }
+        Err(refusal) => refused(refusal.code),
+    }
+}

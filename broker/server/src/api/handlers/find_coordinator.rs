@@ -1,0 +1,96 @@
+//! FindCoordinator (key 10, versions 0-6): which broker coordinates a group or a transactional id.
+//!
+//! - Up to version 3 one key, from version 4 on a list of keys with an answer each (KIP-699).
+//! - The first look-up creates `__consumer_offsets`, or `__transaction_state`; until its partition has a leader the answer
+//!   is COORDINATOR_NOT_AVAILABLE, which clients retry.
+//! - From version 6 on brokers look up the coordinator of a share partition, `group:topic id:partition`, in `__share_group_state`.
+//! - Unknown key types are INVALID_REQUEST.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_core::metadata::topic_name::SHARE_GROUP_STATE;
+use milena_core::share::ShareKey;
+use milena_protocol::messages::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use milena_protocol::{ErrorCode, PartitionIndex};
+
+use crate::api::handlers::coordinator_topics;
+use crate::broker::Broker;
+use crate::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::request::RequestContext;
+
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let keys = if context.version >= 4 { request.coordinator_keys } else { vec![request.key] };
+    let mut coordinators = Vec::with_capacity(keys.len());
+    for key in keys {
+        coordinators.push(find(broker, context, request.key_type, key).await);
+    }
+    if context.version >= 4 {
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
+    }
+    let only = coordinators.pop().unwrap_or_default();
+    FindCoordinatorResponse {
+        error_code: only.error_code,
+        error_message: only.error_message,
+        node_id: only.node_id,
+        host: only.host,
+        port: only.port,
+        ..Default::default()
+    }
+}
+
+async fn find(broker: &Arc<Broker>, context: &RequestContext, key_type: i8, key: ByteString) -> Coordinator {
+    let found = match key_type {
+        GROUP => {
+            let partition =
+                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.coordinators);
+            leader(broker, context, OFFSETS_TOPIC, partition.await)
+        }
+        TRANSACTION => {
+            let partition =
+                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.transactions);
+            leader(broker, context, TRANSACTIONS_TOPIC, partition.await)
+        }
+        SHARE if context.version >= 6 && ShareKey::parse(&key).is_some() => {
+            let partition =
+                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.share_states);
+            leader(broker, context, SHARE_GROUP_STATE, partition.await)
+        }
+        _ => Err(ErrorCode::InvalidRequest),
+    };
+    let error = match found {
+        Ok((node_id, host, port)) => return Coordinator { key, node_id, host, port, ..Default::default() },
+        Err(error) => error,
+    };
+    Coordinator {
+        key,
+        node_id: -1,
+        port: -1,
+        error_code: error.code(),
+        error_message: Some(ByteString::from_static(error.name())),
+        ..Default::default()
+    }
+}
+
+fn leader(
+    broker: &Broker,
+    context: &RequestContext,
+    topic: &str,
+    partition: Result<PartitionIndex, ErrorCode>,
+) -> Result<(i32, ByteString, i32), ErrorCode> {
+    let image = broker.image();
+    let leader = image.leader(topic, partition?).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let endpoint =
+        image.endpoint(leader, &context.listener.name).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    Ok((leader.0, endpoint.host.clone(), i32::from(endpoint.port)))
+}

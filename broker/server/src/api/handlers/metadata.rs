@@ -1,0 +1,270 @@
+//! Metadata (key 3, versions 0-13): brokers, topics and partitions as this broker's image has them.
+//!
+//! - Null topics mean all (in version 0 an empty list does); from version 12 on topics may be named by id.
+//! - Unknown topics are created when the broker allows it (`auto.create.topics.enable`) and so does the request
+//!   (version 4 on). The answer waits for the creation and carries the new topic. Apache Kafka answers
+//!   UNKNOWN_TOPIC_OR_PARTITION at once and creates meanwhile.
+//! - A topic needs Describe: without it a list of all topics omits the topic, and a request that names it gets
+//!   TOPIC_AUTHORIZATION_FAILED. A missing topic also needs Create, but only if the broker would create it.
+//! - Addresses are those of the listener the request came in on. A leader without that listener is
+//!   LISTENER_NOT_FOUND (LEADER_NOT_AVAILABLE below version 6).
+//! - Version 0 leaves replicas that are not alive out and reports REPLICA_NOT_AVAILABLE; later versions name them as
+//!   offline.
+//! - While it is open whether the process of a leader is gone, the answer waits, and a leader that is gone stays among the
+//!   brokers for a while: see `suspects`.
+//! - Where no broker is active, all that are registered are named: who is told of nobody has nobody to ask again.
+//! - The controller named is any alive broker: controllers are not reachable for clients (KIP-590).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_core::acl::Operation;
+use milena_core::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use milena_protocol::messages::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+    MetadataResponseTopic,
+};
+use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
+use rand::seq::IteratorRandom as _;
+
+use crate::api::authorize::Access;
+use crate::api::handlers::{authorized_operations, create_topics};
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: MetadataRequest,
+) -> MetadataResponse {
+    broker.suspects.verdict(&broker.quorum).await;
+    let access = Access::of(broker, context, "Metadata");
+    let access = access.as_ref();
+    let may_describe = |name: &ByteString| access.is_none_or(|it| it.may_topic(Operation::Describe, name));
+    let topics = match Wanted::of(&request, context.version) {
+        Wanted::All => {
+            let image = broker.image();
+            let view = View { image: &image, context };
+            let listed = image.topics().filter(|topic| access.is_none_or(|it| it.lists_topic(&topic.name)));
+            listed.map(|topic| view.topic(topic)).collect()
+        }
+        Wanted::Ids(ids) => {
+            let image = broker.image();
+            let view = View { image: &image, context };
+            let describe = |id: TopicId| match image.topic_by_id(id) {
+                Some(topic) if may_describe(&topic.name) => view.topic(topic),
+                Some(_) => failure(None, id, ErrorCode::TopicAuthorizationFailed),
+                None => failure(None, id, ErrorCode::UnknownTopicId),
+            };
+            ids.into_iter().map(describe).collect()
+        }
+        Wanted::Names(names) => {
+            let (names, denied): (BTreeSet<_>, BTreeSet<_>) = names.into_iter().partition(may_describe);
+            let may_create = request.allow_auto_topic_creation && broker.config.auto_create_topics_enable();
+            let failed = if may_create {
+                create_missing(broker, context, access, &names).await
+            } else {
+                Failed::new()
+            };
+            let image = broker.image();
+            let view = View { image: &image, context };
+            let denied = denied
+                .into_iter()
+                .map(|name| failure(Some(name), TopicId::ZERO, ErrorCode::TopicAuthorizationFailed));
+            names.iter().map(|name| view.topic_by_name(name, &failed)).chain(denied).collect()
+        }
+        Wanted::Nonsense => return invalid(&request),
+    };
+    respond(broker, context, &request, topics)
+}
+
+fn respond(
+    broker: &Broker,
+    context: &RequestContext,
+    request: &MetadataRequest,
+    mut topics: Vec<MetadataResponseTopic>,
+) -> MetadataResponse {
+    if request.include_topic_authorized_operations {
+        let omitted = [ErrorCode::UnknownTopicId.code(), ErrorCode::TopicAuthorizationFailed.code()];
+        for topic in topics.iter_mut().filter(|topic| !omitted.contains(&topic.error_code)) {
+            topic.topic_authorized_operations = authorized_operations::TOPIC;
+        }
+    }
+    let image = broker.image();
+    let is_named = |found: &&BrokerImage| !found.fenced || broker.suspects.is_named(found.id);
+    let mut brokers: Vec<_> =
+        image.brokers().filter(is_named).filter_map(|found| address(found, context)).collect();
+    if brokers.is_empty() {
+        // All are on their way out, or in.
+        brokers = image.brokers().filter_map(|found| address(found, context)).collect();
+    }
+    let alive = image.brokers().filter(|found| !found.fenced && address(found, context).is_some());
+    MetadataResponse {
+        controller_id: alive.choose(&mut rand::rng()).map_or(-1, |broker| broker.id.0),
+        brokers,
+        cluster_id: Some(broker.cluster_id.clone()),
+        topics,
+        cluster_authorized_operations: if request.include_cluster_authorized_operations {
+            authorized_operations::CLUSTER
+        } else {
+            authorized_operations::OMITTED
+        },
+        ..Default::default()
+    }
+}
+
+fn address(broker: &BrokerImage, context: &RequestContext) -> Option<MetadataResponseBroker> {
+    let endpoint = broker.endpoint(&context.listener.name)?;
+    Some(MetadataResponseBroker {
+        node_id: broker.id.0,
+        host: endpoint.host.clone(),
+        port: i32::from(endpoint.port),
+        rack: broker.rack.clone(),
+    })
+}
+
+/// Which topics a request asks for.
+enum Wanted {
+    All,
+    Names(BTreeSet<ByteString>),
+    Ids(BTreeSet<TopicId>),
+    /// A null name, or an id before version 12.
+    Nonsense,
+}
+
+impl Wanted {
+    fn of(request: &MetadataRequest, version: i16) -> Self {
+        let Some(topics) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
+            return Self::All;
+        };
+        let ids: BTreeSet<_> =
+            topics.iter().map(|t| TopicId(t.topic_id)).filter(|id| id.0 != Uuid::nil()).collect();
+        if !ids.is_empty() {
+            return if version < 12 { Self::Nonsense } else { Self::Ids(ids) };
+        }
+        topics
+            .iter()
+            .map(|topic| topic.name.clone())
+            .collect::<Option<_>>()
+            .map_or(Self::Nonsense, Self::Names)
+    }
+}
+
+/// Nothing but errors, as Apache Kafka answers.
+fn invalid(request: &MetadataRequest) -> MetadataResponse {
+    let answer = |topic: &milena_protocol::messages::metadata::MetadataRequestTopic| MetadataResponseTopic {
+        error_code: ErrorCode::InvalidRequest.code(),
+        name: Some(topic.name.clone().unwrap_or_default()),
+        topic_id: topic.topic_id,
+        ..Default::default()
+    };
+    let topics = request.topics.iter().flatten().map(answer).collect();
+    MetadataResponse { topics, ..Default::default() }
+}
+
+fn failure(name: Option<ByteString>, id: TopicId, error: ErrorCode) -> MetadataResponseTopic {
+    MetadataResponseTopic { error_code: error.code(), name, topic_id: id.0, ..Default::default() }
+}
+
+/// Topics that could not be created, with the reason.
+type Failed = BTreeMap<ByteString, ErrorCode>;
+
+/// Creates the topics of `names` that do not exist and yields those that could not be created, with the reason.
+async fn create_missing(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    access: Option<&Access>,
+    names: &BTreeSet<ByteString>,
+) -> Failed {
+    let image = broker.image();
+    let (missing, denied): (Vec<_>, Vec<_>) = names
+        .iter()
+        .filter(|name| image.topic(name).is_none())
+        .cloned()
+        .partition(|name| access.is_none_or(|it| it.may_here_or_everywhere(Operation::Create, name)));
+    drop(image);
+    let mut failed: Failed =
+        denied.into_iter().map(|name| (name, ErrorCode::TopicAuthorizationFailed)).collect();
+    if !missing.is_empty() {
+        failed.extend(create_topics::auto_create(broker, context, missing).await);
+    }
+    failed
+}
+
+/// The image as one listener's clients see it.
+struct View<'a> {
+    image: &'a MetadataImage,
+    context: &'a RequestContext,
+}
+
+impl View<'_> {
+    fn topic_by_name(&self, name: &ByteString, failed: &Failed) -> MetadataResponseTopic {
+        if let Some(topic) = self.image.topic(name) {
+            return self.topic(topic);
+        }
+        let error = match failed.get(name) {
+            Some(error) => *error,
+            None if milena_core::metadata::topic_name::validate(name).is_err() => {
+                ErrorCode::InvalidTopicException
+            }
+            None => ErrorCode::UnknownTopicOrPartition,
+        };
+        failure(Some(name.clone()), TopicId::ZERO, error)
+    }
+
+    fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
+        MetadataResponseTopic {
+            name: Some(topic.name.clone()),
+            topic_id: topic.id.0,
+            is_internal: topic.is_internal(),
+            partitions: topic
+                .partitions()
+                .map(|(index, partition)| self.partition(index, partition))
+                .collect(),
+            ..Default::default()
+        }
+    }
+
+    fn partition(&self, index: PartitionIndex, partition: &PartitionImage) -> MetadataResponsePartition {
+        let leader = self.image.broker(partition.leader);
+        let reachable = leader.is_some_and(|leader| leader.endpoint(&self.context.listener.name).is_some());
+        let replicas = self.listed(&partition.replicas);
+        let isr = self.listed(&partition.isr);
+        let error = if !reachable {
+            match leader {
+                Some(_) if self.context.version >= 6 => ErrorCode::ListenerNotFound,
+                _ => ErrorCode::LeaderNotAvailable,
+            }
+        } else if replicas.len() < partition.replicas.len() || isr.len() < partition.isr.len() {
+            ErrorCode::ReplicaNotAvailable
+        } else {
+            ErrorCode::None
+        };
+        MetadataResponsePartition {
+            error_code: error.code(),
+            partition_index: index.0,
+            leader_id: if reachable { partition.leader.0 } else { -1 },
+            leader_epoch: partition.leader_epoch.0,
+            replica_nodes: replicas,
+            isr_nodes: isr,
+            offline_replicas: partition
+                .replicas
+                .iter()
+                .filter(|id| !self.is_alive(**id) || !self.image.is_in_online_directory(partition, **id))
+                .map(|id| id.0)
+                .collect(),
+        }
+    }
+
+    /// Version 0 leaves out what is not alive.
+    fn listed(&self, replicas: &[NodeId]) -> Vec<i32> {
+        replicas.iter().filter(|id| self.context.version > 0 || self.is_alive(**id)).map(|id| id.0).collect()
+    }
+
+    fn is_alive(&self, id: NodeId) -> bool {
+        let alive =
+            |broker: &BrokerImage| !broker.fenced && broker.endpoint(&self.context.listener.name).is_some();
+        self.image.broker(id).is_some_and(alive)
+    }
+}

@@ -1,0 +1,149 @@
+//! What the APIs of consumer groups and share groups have in common: the feature that turns them on, the call of the coordinator,
+//! and the work at share coordinators that follows from it.
+
+use std::collections::BTreeSet;
+
+use bytestring::ByteString;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use milena_core::config::broker::coordinators::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+use milena_core::controller::Refusal;
+use milena_core::group::{
+    Coordinator, DescribeModern, Initialization, MemberHeartbeat, Membership, ModernType, Partitions,
+    SharedPartitions, SharedStep,
+};
+use milena_core::machine::Question;
+use milena_core::metadata::features::{GROUP_VERSION, SHARE_VERSION};
+use milena_core::share::ShareKey;
+use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
+use milena_protocol::messages::consumer_group_describe::DescribedGroup;
+use milena_protocol::{ErrorCode, TopicId};
+
+use crate::api::handlers::authorized_operations;
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+/// Requests to share coordinators that one request of a client has in flight.
+pub(super) const PARTITIONS_AT_ONCE: usize = 64;
+pub(super) const UNKNOWN_PARTITION: &str = "This server does not host this topic-partition.";
+
+/// UNSUPPORTED_VERSION until the cluster has finalized the feature of such groups.
+pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Refusal> {
+    let feature = if kind == ModernType::Share { SHARE_VERSION } else { GROUP_VERSION };
+    let key = &GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+    let message = if broker.image().features().get(feature).is_none_or(|level| *level < 1) {
+        format!(
+            "The cluster has no {} groups until you run: kafka-features upgrade --feature {feature}=1",
+            kind.name()
+        )
+    } else if kind == ModernType::Consumer && !broker.config.properties.list(key).contains(&kind.name()) {
+        format!("{} of the broker does not list consumer.", key.name)
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+}
+
+pub(super) async fn ask<T>(
+    broker: &Broker,
+    kind: ModernType,
+    group: &str,
+    question: impl Question<Coordinator, Answer = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    check_enabled(broker, kind)?;
+    broker.coordinators.call(group, question).await?
+}
+
+pub(super) async fn heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    kind: ModernType,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Result<Membership, Refusal> {
+    let (group, client_id, client_host) =
+        (request.group_id.clone(), context.client_id.clone(), context.client_host());
+    ask(broker, kind, &group, MemberHeartbeat { kind, request, client_id, client_host }).await
+}
+
+/// A group that is named twice is answered once.
+pub(super) async fn describe(
+    broker: &Broker,
+    kind: ModernType,
+    ids: Vec<ByteString>,
+    with_operations: bool,
+) -> Vec<DescribedGroup> {
+    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    for group_id in ids.into_iter().filter(|id| seen.insert(id.clone())) {
+        let described = match group_id.is_empty() {
+            true => Err(ErrorCode::InvalidGroupId.into()),
+            false => ask(broker, kind, &group_id, DescribeModern(kind, group_id.clone())).await,
+        };
+        groups.push(match described {
+            Ok(group) if with_operations => {
+                DescribedGroup { authorized_operations: authorized_operations::GROUP, ..group }
+            }
+            Ok(group) => group,
+            Err(Refusal { code, message }) => DescribedGroup {
+                group_id,
+                error_code: code.code(),
+                error_message: message.map(Into::into),
+                ..Default::default()
+            },
+        });
+    }
+    groups
+}
+
+pub(super) async fn shared(
+    broker: &Broker,
+    group: &ByteString,
+    step: SharedStep,
+) -> Result<Partitions, Refusal> {
+    broker.coordinators.call(group, SharedPartitions(group.clone(), step)).await?
+}
+
+/// Has the share coordinators store the new states, and reports the result to the group.
+pub(super) async fn initialize(
+    broker: &Broker,
+    group: &ByteString,
+    work: Initialization,
+) -> Result<(), Refusal> {
+    let state_epoch = work.state_epoch;
+    let stored = stream::iter(work.starts.clone()).map(Ok).try_for_each_concurrent(
+        PARTITIONS_AT_ONCE,
+        |(partition, start)| async move {
+            broker.shares.persister.initialize(&ShareKey::new(group, partition), state_epoch, start).await
+        },
+    );
+    let stored = stored.await;
+    let step =
+        if stored.is_ok() { SharedStep::Initialized(work) } else { SharedStep::NotInitialized(state_epoch) };
+    shared(broker, group, step).await?;
+    Ok(stored?)
+}
+
+/// Deletes the state of these topics, or of all, from a share group without members. Returns the topics that had one.
+pub(super) async fn delete_state(
+    broker: &Broker,
+    group: &ByteString,
+    topics: Option<Vec<TopicId>>,
+) -> Result<BTreeSet<TopicId>, Refusal> {
+    let partitions = shared(broker, group, SharedStep::Delete(topics)).await?;
+    let topics: BTreeSet<_> = partitions.iter().map(|(topic, _)| *topic).collect();
+    let deleted = stream::iter(partitions)
+        .map(Ok)
+        .try_for_each_concurrent(PARTITIONS_AT_ONCE, |partition| async move {
+            broker.shares.persister.delete(&ShareKey::new(group, partition)).await
+        });
+    deleted.await?;
+    shared(broker, group, SharedStep::Deleted(topics.iter().copied().collect())).await?;
+    Ok(topics)
+}
+
+/// A response that is refused as a whole.
+macro_rules! refused {
+    ($response:ident, $refusal:expr) => {{
+        let milena_core::controller::Refusal { code, message } = $refusal;
+        $response { error_code: code.code(), error_message: message.map(Into::into), ..Default::default() }
+    }};
+}
+pub(super) use refused;

@@ -1,0 +1,127 @@
+//! SaslAuthenticate (key 36, versions 0-2): one message of a login.
+//!
+//! - The last answer says for how long the login holds; version 0 has no field for it.
+//! - SASL_AUTHENTICATION_FAILED in general words, `connection.failed.authentication.delay.ms` later, and the connection ends.
+//! - ILLEGAL_SASL_STATE where no SaslHandshake came before.
+//! - A refused access token is answered with the reason and no error; that comes with the next answer (RFC 7628).
+//!
+//! Source: `SaslServerAuthenticator` of Apache Kafka.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_client::security::scram::{Credential, Hash};
+use milena_core::config::broker::security;
+use milena_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use milena_protocol::{Encoder, ErrorCode};
+
+use crate::broker::Broker;
+use crate::request::session::Expects;
+use crate::request::{Answer, Close, RequestContext, Response};
+use crate::security::{Accounts, KnownToken};
+
+const WITHOUT_KEYS: &str = "the keys that sign access tokens have yet to be read";
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: SaslAuthenticateRequest,
+) -> Answer<SaslAuthenticateResponse> {
+    let Some(token) = prepare(broker, context, &request.auth_bytes).await else {
+        return Answer::Close(WITHOUT_KEYS.to_owned());
+    };
+    let response = match take(broker, context, &request.auth_bytes, token) {
+        Ok((auth_bytes, lifetime)) => SaslAuthenticateResponse {
+            auth_bytes,
+            session_lifetime_ms: lifetime.map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
+            ..Default::default()
+        },
+        Err((code, reason)) => {
+            if code == ErrorCode::SaslAuthenticationFailed {
+                hold_back(broker, context).await;
+            }
+            let error_message = Some(reason.into());
+            SaslAuthenticateResponse { error_code: code.code(), error_message, ..Default::default() }
+        }
+    };
+    response.into()
+}
+
+/// A message without a request around it. A failure has no answer.
+pub(crate) fn handle_bare(broker: Arc<Broker>, context: RequestContext, message: Bytes) -> Response {
+    Box::pin(async move {
+        let Some(token) = prepare(&broker, &context, &message).await else {
+            return Err(Close::because(WITHOUT_KEYS.to_owned()));
+        };
+        let Ok((answer, _)) = take(&broker, &context, &message, token) else {
+            hold_back(&broker, &context).await;
+            return Err(Close::because(context.session.refusal().unwrap_or_default()));
+        };
+        let mut encoder = Encoder::new();
+        encoder.i32(i32::try_from(answer.len()).unwrap_or(i32::MAX));
+        encoder.slice(&answer);
+        Ok(Some(encoder))
+    })
+}
+
+/// Waits for what a message is judged by: keys of access tokens, and the delegation token that it names, if it names one. `None`
+/// where there are no keys: the client is better off with another try than with a refusal.
+async fn prepare(broker: &Broker, context: &RequestContext, message: &[u8]) -> Option<Option<KnownToken>> {
+    let security = &broker.config.security;
+    if let Some(logins) = security.logins(&context.listener.name)
+        && !logins.await_key(message).await
+    {
+        return None;
+    }
+    let claimed = context.session.claimed_token(message).zip(security.tokens());
+    let Some(((hash, id), secrets)) = claimed else { return Some(None) };
+    let image = broker.image_at(&context.listener);
+    Some(match image.token(&id) {
+        Some(token) => secrets.known(token, hash).await,
+        None => None,
+    })
+}
+
+fn take(
+    broker: &Broker,
+    context: &RequestContext,
+    message: &[u8],
+    token: Option<KnownToken>,
+) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
+    let Some(logins) = broker.config.security.logins(&context.listener.name) else {
+        let reason = "SaslAuthenticate request received on a listener without a login".to_owned();
+        return Err((ErrorCode::IllegalSaslState, reason));
+    };
+    let image = broker.image_at(&context.listener);
+    let credentials = |user: &str, hash: Hash| {
+        let record = image.credential(user, hash as i8)?;
+        Some(Credential {
+            salt: record.salt.to_vec(),
+            iterations: u32::try_from(record.iterations).ok()?,
+            stored_key: record.stored_key.to_vec(),
+            server_key: record.server_key.to_vec(),
+        })
+    };
+    let (session, audit) = (&context.session, &broker.config.audit);
+    let claimed = audit.is_on().then(|| session.claimed_user(message)).flatten().unwrap_or_default();
+    let was_refused = session.complaint().is_some();
+    let accounts = Accounts { secret: &broker.cluster_id, credentials: &credentials, token };
+    let taken = session.take(message, &logins, accounts);
+    let told = taken.as_ref().err().map(|(_, told)| told.clone());
+    let failure = session.complaint().or_else(|| session.refusal()).or(told);
+    // A refused access token has failed before the client acknowledges that.
+    if let Some(reason) = failure.filter(|_| !was_refused) {
+        audit.login(context, &format!("User:{claimed}"), Some(&reason));
+    } else if taken.is_ok() && session.expects() == Expects::Requests {
+        audit.login(context, &session.principal().to_string(), None);
+    }
+    taken
+}
+
+/// Slows down whoever tries passwords.
+pub(super) async fn hold_back(broker: &Broker, context: &RequestContext) {
+    broker.metrics.connections.of(&context.listener.name).unauthenticated();
+    let delay = broker.config.properties.int(&security::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
+    tokio::time::sleep(Duration::from_millis(u64::try_from(delay).unwrap_or_default())).await;
+}

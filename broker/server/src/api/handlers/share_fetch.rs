@@ -1,0 +1,194 @@
+//! ShareFetch (key 78, versions 1-2): acknowledge records, and acquire the next ones, within a share session (KIP-932).
+//!
+//! - Epoch 0 opens the session and may carry no acknowledgements. Epoch -1 closes it, fetches nothing and releases the rest.
+//! - The response has the partitions that the request names, and the others that have records or an error.
+//! - Version 2 may ask for an exact number of records (KIP-1206), or only renew locks (KIP-1222).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use milena_core::acl::Operation;
+use milena_core::config::broker::server::FETCH_MAX_BYTES;
+use milena_core::controller::Refusal;
+use milena_core::group::{ModernType, Partitions, TopicPartition, of_topic};
+use milena_core::share::{Acknowledgement, CLOSING_EPOCH, Demand, OPENING_EPOCH, SessionKey};
+use milena_protocol::messages::share_fetch::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest as Request,
+    ShareFetchResponse as Response, ShareFetchableTopicResponse,
+};
+use milena_protocol::{ByteString, ErrorCode, PartitionIndex, TopicId};
+use tokio::time::{Instant, sleep_until};
+
+use crate::api::authorize::Access;
+use crate::api::handlers::fetch::MAX_WAIT;
+use crate::api::handlers::modern_groups::{check_enabled, refused};
+use crate::broker::Broker;
+use crate::request::RequestContext;
+use crate::share::{Delivery, Fetch};
+
+/// The acquire mode that asks for an exact number of records.
+const RECORD_LIMIT: i8 = 1;
+
+/// The acknowledgements of a request, for every partition that it names.
+pub(super) type Acknowledgements = BTreeMap<TopicPartition, Vec<Acknowledgement>>;
+pub(super) type Results = BTreeMap<TopicPartition, PartitionData>;
+
+pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    share_fetch(broker, context, request).await.unwrap_or_else(|refusal| refused!(Response, refusal))
+}
+
+async fn share_fetch(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: Request,
+) -> Result<Response, Refusal> {
+    check_enabled(broker, ModernType::Share)?;
+    let session = SessionKey::new(request.group_id.as_deref(), request.member_id.as_deref())?;
+    let (epoch, named) = (request.share_session_epoch, take_acknowledgements(&mut request));
+    let only_renews =
+        [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] == [0; 4];
+    if epoch == OPENING_EPOCH && named.values().any(|all| !all.is_empty())
+        || request.is_renew_ack && !only_renews
+    {
+        return Err(ErrorCode::InvalidRequest.into());
+    }
+    let mut fetch = fetch_of(broker, context, &request, session.clone());
+    let advanced = broker.shares.advance(context, &session, epoch);
+    if advanced == Err(ErrorCode::ShareSessionLimitReached) {
+        // Clients ask again at once.
+        sleep_until(fetch.deadline).await;
+    }
+    advanced?;
+    let forgotten =
+        request.forgotten_topics_data.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
+    let added: Partitions = named.keys().copied().collect();
+    let mut wanted = broker.shares.partitions(&session, &added, &forgotten.collect())?;
+    if epoch == CLOSING_EPOCH || request.is_renew_ack {
+        wanted.clear();
+    }
+    let access = Access::of(broker, context, "ShareFetch");
+    let mut rejected = Vec::new();
+    wanted.retain(|partition| {
+        let error = check_read(access.as_ref(), partition).err();
+        rejected.extend(error.map(|code| (*partition, code)));
+        error.is_none()
+    });
+    if rejected.iter().any(|(_, code)| *code == ErrorCode::UnknownTopicId) {
+        // The client must learn of a deleted topic without waiting for records of the others.
+        fetch.deadline = tokio::time::Instant::now();
+    }
+    let acquisition_lock_timeout_ms = fetch.settings.lock_ms;
+    let acknowledged = acknowledge(broker, access.as_ref(), &session, named, request.is_renew_ack);
+    let (mut results, fetched) = join(acknowledged, broker.shares.fetch(fetch, &wanted)).await;
+    if epoch == CLOSING_EPOCH {
+        broker.shares.close(&session);
+    }
+    let rejected = rejected.into_iter().map(|(partition, code)| (partition, Err(code)));
+    for (partition, fetched) in fetched.into_iter().chain(rejected) {
+        let data = results.entry(partition).or_default();
+        match fetched {
+            Ok(Delivery { batches, acquired }) => {
+                (data.records, data.acquired_records) = (batches.into(), acquired)
+            }
+            Err(code) => data.error_code = code.code(),
+        }
+    }
+    let throttle_time_ms =
+        broker.quotas.acquired(context, results.values().map(|data| data.records.len()).sum());
+    Ok(Response { throttle_time_ms, acquisition_lock_timeout_ms, ..respond(broker, context, results) })
+}
+
+fn take_acknowledgements(request: &mut Request) -> Acknowledgements {
+    let mut named = Acknowledgements::new();
+    for topic in request.topics.drain(..) {
+        for partition in topic.partitions {
+            let key = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
+            named.entry(key).or_default().extend(partition.acknowledgement_batches);
+        }
+    }
+    named
+}
+
+fn fetch_of(broker: &Broker, context: &RequestContext, request: &Request, session: SessionKey) -> Fetch {
+    let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
+    let bytes_max = bytes(request.max_bytes.min(broker.config.properties.int(&FETCH_MAX_BYTES)));
+    Fetch {
+        settings: broker.shares.settings(&session.group),
+        demand: Demand {
+            member: session.member.clone(),
+            records_max: request.max_records.into(),
+            is_exact: request.share_acquire_mode == RECORD_LIMIT,
+            batch_size: request.batch_size.into(),
+        },
+        session,
+        bytes_min: bytes(request.min_bytes),
+        bytes_max: bytes_max.min(broker.quotas.fetch_bytes_max(context)),
+        deadline: Instant::now()
+            + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT),
+    }
+}
+
+fn check_read(access: Option<&Access>, (topic, _): &TopicPartition) -> Result<(), ErrorCode> {
+    access.map_or(Ok(()), |access| access.check_topic(Operation::Read, &ByteString::new(), topic.0))
+}
+
+/// Takes the acknowledgements before its first await, and resolves when they are stored.
+pub(super) async fn acknowledge(
+    broker: &Broker,
+    access: Option<&Access>,
+    session: &SessionKey,
+    named: Acknowledgements,
+    may_renew: bool,
+) -> Results {
+    let all = named.into_iter().map(|(partition, batches)| {
+        let taken = (!batches.is_empty()).then(|| match check_read(access, &partition) {
+            Ok(()) => broker.shares.acknowledge(session, partition, &batches, may_renew),
+            Err(code) => Err(code),
+        });
+        async move {
+            let error = match taken {
+                Some(Ok(stored)) => stored.await.err(),
+                Some(Err(code)) => Some(code),
+                None => None,
+            };
+            (
+                partition,
+                PartitionData {
+                    acknowledge_error_code: error.map_or(0, ErrorCode::code),
+                    ..PartitionData::default()
+                },
+            )
+        }
+    });
+    join_all(all).await.into_iter().collect()
+}
+
+/// Lists the results by topic, with the leaders of the partitions that have moved.
+pub(super) fn respond(broker: &Broker, context: &RequestContext, results: Results) -> Response {
+    let (image, mut response, mut named) = (broker.image(), Response::default(), BTreeSet::new());
+    for ((topic, index), mut data) in results {
+        data.partition_index = index.0;
+        if [data.error_code, data.acknowledge_error_code].contains(&ErrorCode::NotLeaderOrFollower.code()) {
+            data.current_leader = LeaderIdAndEpoch { leader_id: -1, leader_epoch: -1 };
+            if let Some(partition) = image.topic_by_id(topic).and_then(|topic| topic.partition(index))
+                && let Some(leader) = image.broker(partition.leader)
+                && let Some(endpoint) = leader.endpoint(&context.listener.name)
+            {
+                let (node_id, host, rack) = (leader.id.0, endpoint.host.clone(), leader.rack.clone());
+                data.current_leader =
+                    LeaderIdAndEpoch { leader_id: node_id, leader_epoch: partition.leader_epoch.0 };
+                let endpoint = NodeEndpoint { node_id, host, port: endpoint.port.into(), rack };
+                response.node_endpoints.extend(named.insert(node_id).then_some(endpoint));
+            }
+        }
+        match response.responses.last_mut().filter(|last| last.topic_id == topic.0) {
+            Some(last) => last.partitions.push(data),
+            None => response
+                .responses
+                .push(ShareFetchableTopicResponse { topic_id: topic.0, partitions: vec![data] }),
+        }
+    }
+    response
+}

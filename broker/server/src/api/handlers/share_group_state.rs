@@ -1,0 +1,98 @@
+//! The five APIs of share coordinators, which brokers call (KIP-932). They have one shape: a group, and a result for each partition.
+//!
+//! | API | key | versions |
+//! |---|---|---|
+//! | InitializeShareGroupState | 83 | 0 |
+//! | ReadShareGroupState | 84 | 0 |
+//! | WriteShareGroupState | 85 | 0-1 |
+//! | DeleteShareGroupState | 86 | 0 |
+//! | ReadShareGroupStateSummary | 87 | 0-1 |
+//!
+//! Version 1 has the number of finished records beyond the start, from which the lag follows (KIP-1226).
+
+use futures::{StreamExt as _, stream};
+use milena_core::share::{Operation, ShareKey, StateBatch, StateStep, Stored};
+use milena_core::state_batches;
+use milena_protocol::messages;
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Request, TopicId};
+
+use crate::api::handlers::modern_groups::PARTITIONS_AT_ONCE;
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+pub(crate) async fn handle<R: StateApi>(
+    broker: &Broker,
+    _context: &RequestContext,
+    request: R,
+) -> R::Response {
+    let results = stream::iter(request.steps())
+        .map(|step| async move { broker.share_states.call(&step.0.to_string(), step).await.flatten() });
+    request.respond(results.buffered(PARTITIONS_AT_ONCE).collect().await)
+}
+
+/// One of the five.
+pub(crate) trait StateApi: Request {
+    /// A step for each partition.
+    fn steps(&self) -> Vec<StateStep>;
+
+    /// `results` are in the order of the steps.
+    fn respond(&self, results: Vec<Result<Stored, ErrorCode>>) -> Self::Response;
+}
+
+macro_rules! state_apis {
+    ($($api:ident::{$request:ident, $topic:ident}: |$asked:ident| $operation:expr, |$stored:ident| { $($fields:tt)* };)*) => {
+        $(impl StateApi for messages::$request {
+            fn steps(&self) -> Vec<StateStep> {
+                let all = self.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
+                let group = bytestring::ByteString::from(&*self.group_id);
+                let key = |topic, index| ShareKey { group: group.clone(), partition: (TopicId(topic), PartitionIndex(index)) };
+                all.map(|(topic, $asked)| StateStep(key(topic, $asked.partition), $operation)).collect()
+            }
+
+            fn respond(&self, results: Vec<Result<Stored, ErrorCode>>) -> Self::Response {
+                use messages::$api::PartitionResult;
+                let mut results = results.into_iter();
+                let topics = self.topics.iter().map(|topic| {
+                    let indexes = topic.partitions.iter().map(|asked| asked.partition);
+                    let partitions = indexes.zip(&mut results).map(|(partition, result)| match result {
+                        Ok($stored) => PartitionResult { partition, $($fields)* ..Default::default() },
+                        Err(code) => PartitionResult { partition, error_code: code.code(), ..Default::default() },
+                    });
+                    messages::$api::$topic { topic_id: topic.topic_id, partitions: partitions.collect() }
+                });
+                Self::Response { results: topics.collect() }
+            }
+        })*
+    };
+}
+
+state_apis! {
+    initialize_share_group_state::{InitializeShareGroupStateRequest, InitializeStateResult}:
+        |asked| Operation::Initialize(asked.state_epoch, Offset(asked.start_offset)), |_stored| {};
+    read_share_group_state::{ReadShareGroupStateRequest, ReadStateResult}:
+        |asked| Operation::Read(LeaderEpoch(asked.leader_epoch)),
+        |stored| {
+            state_epoch: stored.state_epoch,
+            start_offset: stored.start_offset,
+            state_batches: state_batches!(stored.state_batches => messages::read_share_group_state::StateBatch),
+        };
+    write_share_group_state::{WriteShareGroupStateRequest, WriteStateResult}:
+        |asked| Operation::Write(Stored {
+            state_epoch: asked.state_epoch,
+            leader_epoch: asked.leader_epoch,
+            start_offset: asked.start_offset,
+            delivery_complete_count: asked.delivery_complete_count,
+            state_batches: state_batches!(asked.state_batches => StateBatch),
+            ..Stored::default()
+        }),
+        |_stored| {};
+    delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateResult}: |asked| Operation::Delete, |_stored| {};
+    read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryResult}:
+        |asked| Operation::Summary,
+        |stored| {
+            state_epoch: stored.state_epoch,
+            leader_epoch: stored.leader_epoch,
+            start_offset: stored.start_offset,
+            delivery_complete_count: stored.delivery_complete_count,
+        };
+}

@@ -1,0 +1,94 @@
+//! WriteTxnMarkers (key 27, versions 1-2): end transactions in partitions that this broker leads.
+//!
+//! - Coordinators send it, and `kafka-transactions --abort`. Each partition is answered once its marker is committed.
+//! - In `__consumer_offsets` the coordinator of the groups writes the marker, so that the offsets count from there on.
+//! - An older coordinator is TRANSACTION_COORDINATOR_FENCED, an older epoch INVALID_PRODUCER_EPOCH.
+//!
+//! Version 2 has the version of the transaction's protocol: from 2 on each transaction has its own epoch (KIP-890).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use futures::{StreamExt as _, stream};
+use milena_core::config::broker::server;
+use milena_core::group::EndTransaction;
+use milena_core::partition::AppendOrigin;
+use milena_protocol::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
+use tokio::time::timeout;
+
+use crate::broker::Broker;
+use crate::coordinator::{OFFSETS_TOPIC, end_batch};
+use crate::replica::partition::now;
+use crate::request::RequestContext;
+
+/// Partitions that wait for the commit of their markers at the same time.
+const AT_ONCE: usize = 1024;
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    _context: &RequestContext,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let mut markers = Vec::with_capacity(request.markers.len());
+    for marker in request.markers {
+        markers.push(write(broker, marker).await);
+    }
+    WriteTxnMarkersResponse { markers }
+}
+
+async fn write(broker: &Arc<Broker>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
+    let ended = EndTransaction {
+        producer: ProducerId(marker.producer_id),
+        epoch: ProducerEpoch(marker.producer_epoch),
+        is_commit: marker.transaction_result,
+        coordinator_epoch: marker.coordinator_epoch,
+        version: i16::from(marker.transaction_version),
+    };
+    let named = marker.topics.into_iter().flat_map(|topic| {
+        let name = topic.name;
+        topic.partition_indexes.into_iter().map(move |index| (name.clone(), index))
+    });
+    let written = stream::iter(named).map(|(topic, index)| async move {
+        let code = end(broker, &topic, PartitionIndex(index), ended).await.err().unwrap_or_default();
+        (topic, WritableTxnMarkerPartitionResult { partition_index: index, error_code: code.code() })
+    });
+    let results: Vec<(ByteString, _)> = written.buffered(AT_ONCE).collect().await;
+    let mut topics: Vec<WritableTxnMarkerTopicResult> = Vec::new();
+    for (name, result) in results {
+        match topics.last_mut().filter(|last| last.name == name) {
+            Some(last) => last.partitions.push(result),
+            None => topics.push(WritableTxnMarkerTopicResult { name, partitions: vec![result] }),
+        }
+    }
+    WritableTxnMarkerResult { producer_id: ended.producer.0, topics }
+}
+
+async fn end(
+    broker: &Arc<Broker>,
+    topic: &str,
+    index: PartitionIndex,
+    ended: EndTransaction,
+) -> Result<(), ErrorCode> {
+    let partition = broker.partitions.of(topic, index)?;
+    if topic == OFFSETS_TOPIC {
+        let written = broker.coordinators.call_at(index, ended).await;
+        return written.map_err(|code| match code {
+            // To be sent again, in the terms of a partition.
+            ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator => ErrorCode::NotLeaderOrFollower,
+            code => code,
+        });
+    }
+    let (batch, origin) = end_batch(&ended, now());
+    let AppendOrigin::Marker(marker) = origin else { return Err(ErrorCode::UnknownServerError) };
+    let appended = partition.mark(&batch, marker)?;
+    let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
+    let patience = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
+    timeout(patience, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+}

@@ -1,0 +1,78 @@
+//! A partition while this broker leads it, in one epoch or several, as the log of a coordinator.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use milena_core::partition::AppendOrigin;
+use milena_protocol::records::RecordBatch;
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+
+use super::log::Journal;
+use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
+
+/// Bytes that one read of a load asks for.
+const LOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// See the file.
+#[derive(Clone)]
+pub(super) struct Led {
+    partition: Arc<Partition>,
+    /// The first epoch of the leadership.
+    since: LeaderEpoch,
+}
+
+impl Led {
+    pub(super) fn new(partition: Arc<Partition>, since: LeaderEpoch) -> Self {
+        Self { partition, since }
+    }
+
+    fn leads(&self, now: &Progress) -> bool {
+        now.led_since == Some(self.since)
+    }
+
+    /// Another leader may have committed other records at these offsets.
+    fn has_committed(&self, now: &Progress, end: Offset) -> bool {
+        self.leads(now) && now.high_watermark >= end
+    }
+}
+
+impl Journal for Led {
+    fn append(&self, batch: &RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode> {
+        self.partition.append(batch, origin, self.since).map(|appended| appended.last_offset + 1)
+    }
+
+    fn is_committed(&self, end: Offset) -> bool {
+        self.has_committed(&self.partition.progress(), end)
+    }
+
+    async fn committed(&self, end: Offset) -> Result<(), ErrorCode> {
+        let mut progress = self.partition.watch();
+        let is_lost = |now: &Progress| !self.leads(now) || now.has_failed;
+        let settled = progress.wait_for(|now| self.has_committed(now, end) || is_lost(now));
+        match settled.await {
+            Ok(now) if self.has_committed(&now, end) => Ok(()),
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+
+    fn range(&self) -> (Offset, Offset) {
+        (self.partition.log_start_offset(), self.partition.log_end_offset())
+    }
+
+    fn read(&self, offset: Offset) -> Result<Bytes, ErrorCode> {
+        if !self.leads(&self.partition.progress()) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let request = ReadRequest {
+            offset,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            bytes_max: LOAD_BYTES_MAX,
+            at_least_one: true,
+            isolation: Isolation::Uncommitted,
+            leader_only: true,
+        };
+        let read = self.partition.read(&request)?;
+        read.records.into_bytes().map_err(|_| ErrorCode::KafkaStorageError)
+    }
+}

@@ -1,0 +1,114 @@
+//! The state of this broker, as the console reads it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_client::security::jwt::AccessToken;
+use milena_client::security::{Mechanism, SecurityError, Tls};
+use milena_console::{Rights, Sample, View};
+use milena_core::acl::{Kind, Operation};
+use milena_core::metadata::MetadataImage;
+use milena_core::principal::Principal;
+use milena_core::share::{ShareKey, Tally};
+use milena_protocol::{FileSlice, LeaderEpoch, Offset, PartitionIndex, Records};
+
+use crate::api::authorize::Access;
+use crate::broker::Broker;
+use crate::config::Listener;
+use crate::metrics::process;
+use crate::replica::partition::{Isolation, ReadRequest};
+use crate::request::session::Session;
+use crate::request::{Origin, RequestContext, Turn};
+
+pub(super) struct BrokerView {
+    pub(super) broker: Arc<Broker>,
+    /// Where the console acts for its users.
+    pub(super) listener: Arc<Listener>,
+}
+
+impl View for BrokerView {
+    fn image(&self) -> Arc<MetadataImage> {
+        self.broker.image()
+    }
+
+    fn listener(&self) -> &str {
+        &self.listener.name
+    }
+
+    fn tls(&self) -> Result<Option<Tls>, SecurityError> {
+        self.broker.config.security.for_users(&self.listener.name)
+    }
+
+    fn mechanisms(&self) -> Option<Vec<Mechanism>> {
+        Some(self.broker.config.security.logins(&self.listener.name)?.mechanisms().collect())
+    }
+
+    fn check_token(&self, token: &str) -> Option<AccessToken> {
+        self.broker.config.security.logins(&self.listener.name)?.check_token(token)
+    }
+
+    fn has_authorizer(&self) -> bool {
+        self.broker.config.access.is_some()
+    }
+
+    fn rights(&self, principal: Principal, peer: SocketAddr) -> Option<Box<dyn Rights>> {
+        let origin =
+            Origin { session: Session::of(principal, None), ..Origin::new(peer, self.listener.clone()) };
+        let context = RequestContext::new(&origin, (0, milena_console::CLIENT_ID.into()), Turn::default());
+        Some(Box::new(Access::of(&self.broker, &context, "Console")?))
+    }
+
+    fn min_in_sync(&self, image: &MetadataImage, topic: &str) -> usize {
+        let config = image.topic_config(self.broker.node_id, topic, &self.broker.config.properties);
+        usize::try_from(config.min_insync_replicas).unwrap_or(1)
+    }
+
+    fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice> {
+        let request = ReadRequest {
+            offset,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            bytes_max: 1,
+            at_least_one: true,
+            isolation: Isolation::Committed,
+            leader_only: false,
+        };
+        let read = self.broker.partitions.of(topic, partition).ok()?.read(&request).ok()?;
+        match read.records {
+            Records::File(slice) if read.aborted.is_empty() => Some(slice),
+            _ => None,
+        }
+    }
+
+    fn tallies(&self) -> Vec<(ShareKey, Tally)> {
+        self.broker.shares.tallies()
+    }
+
+    fn sample(&self) -> Sample {
+        let metrics = &self.broker.metrics;
+        let (all, produce) =
+            (metrics.requests.totals(|_| true), metrics.requests.totals(|api| api == "Produce"));
+        Sample {
+            requests: all.requests,
+            errors: all.errors,
+            received_bytes: all.received_bytes,
+            sent_bytes: all.sent_bytes,
+            produces: produce.requests,
+            produce_seconds: produce.seconds,
+            processor_seconds: process::cpu_seconds(),
+            resident_bytes: process::resident_bytes(),
+            connections: metrics.connections.open(),
+        }
+    }
+}
+
+impl Rights for Access {
+    fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        Self::may(self, operation, kind, name)
+    }
+
+    fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        Self::sees(self, operation, kind, name)
+    }
+}

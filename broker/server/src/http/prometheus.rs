@@ -1,0 +1,113 @@
+//! The page that Prometheus asks for: everything that was counted ([`crate::metrics`]), and what the broker knows at the moment.
+//!
+//! It is bounded: an API shows itself with its first request, and topics and partitions up to [`partitions::PARTITIONS_MAX`].
+
+use std::fmt;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, text};
+use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
+
+use crate::broker::Broker;
+use crate::metrics::{Family, Metrics, Page, family};
+use crate::runtime::task;
+
+mod certificates;
+mod directories;
+mod end_offsets;
+mod exporter;
+mod groups;
+mod partitions;
+mod quotas;
+mod shares;
+mod state;
+
+pub(crate) use end_offsets::Ends;
+use groups::Groups;
+
+/// Scrapes that run at the same time; others wait. Each uses a blocking thread, also after its client has disconnected.
+const SCRAPES_MAX: usize = 4;
+
+const SYNC_TIME: Family = family(
+    "milena_fsync_time_seconds",
+    "Making files and folders durable: logs, the metadata log, checkpoints, snapshots",
+);
+
+/// The text exposition of every series of `dialect`. `broker` is absent until it is recovered. May wait for a partition's
+/// lock.
+pub(crate) async fn render(
+    metrics: Metrics,
+    ends: &Ends,
+    broker: Option<Arc<Broker>>,
+    dialect: Dialect,
+) -> anyhow::Result<String> {
+    static SCRAPES: Semaphore = Semaphore::const_new(SCRAPES_MAX);
+    let permit = SCRAPES.acquire().await?;
+    let groups = match &broker {
+        Some(broker) if dialect != Dialect::Certificates => Groups::of(broker, ends).await,
+        _ => Groups::default(),
+    };
+    let scrape = Scrape { metrics, broker, groups, dialect };
+    task::spawn_blocking(move || {
+        let _permit = permit;
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(scrape));
+        let mut text = String::new();
+        text::encode(&mut text, &registry)?;
+        Ok(text)
+    })
+    .await?
+}
+
+/// Whose names the series have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Ours.
+    Milena,
+    /// Those of kafka_exporter.
+    KafkaExporter,
+    /// Ours, and of certificates alone.
+    Certificates,
+}
+
+/// One page in the making.
+struct Scrape {
+    metrics: Metrics,
+    broker: Option<Arc<Broker>>,
+    groups: Groups,
+    dialect: Dialect,
+}
+
+impl fmt::Debug for Scrape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Scrape")
+    }
+}
+
+impl Collector for Scrape {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut page = Page::new(encoder);
+        match self.dialect {
+            Dialect::Milena => {}
+            Dialect::KafkaExporter => {
+                return exporter::write(self.broker.as_deref(), &self.groups, &mut page);
+            }
+            Dialect::Certificates => return certificates::write(self.broker.as_deref(), &mut page),
+        }
+        self.metrics.requests.write(&mut page)?;
+        self.metrics.connections.write(&mut page)?;
+        quotas::write(self.broker.as_deref(), &mut page)?;
+        certificates::write(self.broker.as_deref(), &mut page)?;
+        partitions::write(self.broker.as_deref(), &mut page)?;
+        self.metrics.changes.write(&mut page)?;
+        self.metrics.storage.write(&mut page)?;
+        directories::write(self.broker.as_deref(), &mut page)?;
+        page.histogram(SYNC_TIME, &self.metrics.sync_time)?;
+        self.groups.write(&mut page)?;
+        shares::write(self.broker.as_deref(), &mut page)?;
+        state::write(self.broker.as_deref(), &mut page)?;
+        self.metrics.process.write(&mut page)
+    }
+}

@@ -1,0 +1,119 @@
+//! `/metrics/kafka-exporter`: the names of kafka_exporter, which dashboards, alerts and autoscalers ask for.
+//!
+//! Each broker speaks of partitions that it leads and groups that it coordinates. What concerns the whole cluster comes from
+//! the first broker that serves, and what concerns a topic from the leader of its partition 0, so that sums over all
+//! brokers are right.
+
+use std::fmt;
+
+use milena_core::metadata::{MetadataImage, PartitionImage};
+use milena_protocol::PartitionIndex;
+
+use super::groups::{Groups, labels};
+use super::partitions::PARTITIONS_MAX;
+use crate::broker::Broker;
+use crate::metrics::{Family, Page, family};
+use crate::replica::partition::Partition;
+
+/// A partition led here.
+struct Led {
+    topic: String,
+    index: String,
+    image: PartitionImage,
+    start: i64,
+    end: i64,
+}
+
+type OfPartition = (Family, fn(&Led) -> i64);
+
+const PARTITIONS: [OfPartition; 7] = [
+    (family("kafka_topic_partition_current_offset", "The offset that the next record gets"), |led| led.end),
+    (family("kafka_topic_partition_oldest_offset", "The first offset that can be read"), |led| led.start),
+    (family("kafka_topic_partition_in_sync_replica", "Replicas in sync"), |led| count(led.image.isr.len())),
+    (family("kafka_topic_partition_leader", "Id of the leader"), |led| i64::from(led.image.leader.0)),
+    (family("kafka_topic_partition_leader_is_preferred", "1 if the first replica leads"), |led| {
+        i64::from(led.image.replicas.first() == Some(&led.image.leader))
+    }),
+    (family("kafka_topic_partition_replicas", "Replicas"), |led| count(led.image.replicas.len())),
+    (family("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync"), |led| {
+        i64::from(led.image.isr.len() < led.image.replicas.len())
+    }),
+];
+const BROKERS: Family = family("kafka_brokers", "Brokers that serve");
+const BROKER: Family = family("kafka_broker_info", "Always 1; the labels are a broker's id and address");
+const TOPIC: Family = family("kafka_topic_partitions", "Partitions of a topic");
+const MEMBERS: Family = family("kafka_consumergroup_members", "Members of a group");
+const OFFSET: Family = family("kafka_consumergroup_current_offset", "The next offset that a group reads");
+const OFFSETS: Family = family("kafka_consumergroup_current_offset_sum", "The same, summed over a topic");
+const LAG: Family = family("kafka_consumergroup_lag", "Committed records that a group has not read");
+const LAGS: Family = family("kafka_consumergroup_lag_sum", "The same, summed over a topic");
+
+pub(super) fn write(broker: Option<&Broker>, groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
+    let Some(broker) = broker else { return Ok(()) };
+    let image = broker.image();
+    write_brokers(broker, &image, page)?;
+    let mut all = broker.partitions.all();
+    all.retain(|partition| partition.progress().is_leader);
+    all.sort_unstable_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+    let led: Vec<Led> =
+        all.iter().filter_map(|partition| led(&image, partition)).take(PARTITIONS_MAX).collect();
+    for (family, of) in PARTITIONS {
+        let series = led.iter().map(|led| ([("topic", &*led.topic), ("partition", &*led.index)], of(led)));
+        page.gauges(family, series)?;
+    }
+    let first = led.iter().filter(|led| led.index == "0");
+    let counted = first.map(|led| {
+        let partitions = image.topic(&led.topic).map_or(0, |topic| topic.partition_count());
+        ([("topic", &*led.topic)], i64::from(partitions))
+    });
+    page.gauges(TOPIC, counted)?;
+    write_groups(groups, page)
+}
+
+fn write_brokers(broker: &Broker, image: &MetadataImage, page: &mut Page<'_>) -> fmt::Result {
+    let serving = || image.brokers().filter(|broker| !broker.fenced);
+    if serving().map(|broker| broker.id).min() != Some(broker.node_id) {
+        return Ok(());
+    }
+    page.gauge(BROKERS, count(serving().count()))?;
+    let name = broker.config.inter_broker_listener();
+    let rows: Vec<_> = serving()
+        .filter_map(|one| {
+            let endpoint = one.endpoints.iter().find(|endpoint| *endpoint.name == *name)?;
+            Some((one.id.to_string(), milena_client::address(&endpoint.host, endpoint.port)))
+        })
+        .collect();
+    page.gauges(BROKER, rows.iter().map(|(id, address)| ([("id", &**id), ("address", &**address)], 1)))
+}
+
+fn write_groups(groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
+    const GROUP: &str = "consumergroup";
+    page.gauges(MEMBERS, groups.members.iter().map(|row| ([(GROUP, &*row.group)], row.count)))?;
+    page.gauges(OFFSET, groups.offsets.iter().map(|row| (labels(row, GROUP), row.offset.0)))?;
+    page.gauges(LAG, groups.offsets.iter().filter_map(|row| Some((labels(row, GROUP), row.lag()?))))?;
+    let topics = || groups.offsets.chunk_by(|a, b| a.group == b.group && a.topic == b.topic);
+    let sums = |of: fn(&super::groups::Committed) -> i64| {
+        topics().map(move |rows| {
+            (
+                [(GROUP, &*rows[0].group), ("topic", &*rows[0].topic)],
+                rows.iter().map(of).fold(0, i64::saturating_add),
+            )
+        })
+    };
+    page.gauges(OFFSETS, sums(|row| row.offset.0.max(0)))?;
+    page.gauges(LAGS, sums(|row| row.lag().unwrap_or_default()))
+}
+
+fn led(image: &MetadataImage, partition: &Partition) -> Option<Led> {
+    Some(Led {
+        topic: partition.topic.to_string(),
+        index: partition.index.to_string(),
+        image: image.partition(&partition.topic, PartitionIndex(partition.index.0))?.clone(),
+        start: partition.log_start_offset().0,
+        end: partition.high_watermark().0,
+    })
+}
+
+fn count(number: usize) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}

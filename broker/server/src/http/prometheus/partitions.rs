@@ -1,0 +1,144 @@
+//! Topics and partitions: what goes in and out, and how long the logs are. Bounded to [`PARTITIONS_MAX`].
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use milena_core::config::broker::coordinators;
+
+use crate::broker::Broker;
+use crate::metrics::{Family, Page, Traffic, family};
+use crate::replica::partition::{InSync, Partition};
+
+/// Partitions that the page shows, in the order of their topics; what lies beyond is missing from the series with a
+/// label `topic`, and in no other.
+pub(super) const PARTITIONS_MAX: usize = 20_000;
+
+/// A family, and where a topic or a partition has its number.
+type OfTopic = (Family, fn(&Traffic) -> &AtomicU64);
+type OfPartition = (Family, fn(&Partition) -> i64);
+
+const TOPICS: [OfTopic; 7] = [
+    (family("milena_topic_received_bytes", "Bytes of batches appended"), |traffic| &traffic.received_bytes),
+    (family("milena_topic_received_records", "Records appended"), |traffic| &traffic.received_records),
+    (family("milena_topic_sent_bytes", "Bytes of batches read by clients"), |traffic| &traffic.sent_bytes),
+    (family("milena_topic_produce_requests", "Writes to a partition, as a part of a Produce"), |traffic| {
+        &traffic.produces
+    }),
+    (family("milena_topic_failed_produce_requests", "Writes that were refused"), |traffic| {
+        &traffic.failed_produces
+    }),
+    (family("milena_topic_fetch_requests", "Reads of a partition, as a part of a Fetch"), |traffic| {
+        &traffic.fetches
+    }),
+    (family("milena_topic_failed_fetch_requests", "Reads that were refused"), |traffic| {
+        &traffic.failed_fetches
+    }),
+];
+
+const PARTITIONS: [OfPartition; 5] = [
+    (family("milena_partition_size_bytes", "Bytes of the log, indexes not counted"), |partition| {
+        i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX)
+    }),
+    (family("milena_partition_segments", "Segments of the log"), |partition| {
+        i64::try_from(partition.segment_count()).unwrap_or(i64::MAX)
+    }),
+    (family("milena_partition_log_start_offset", "The first offset that can be read"), |partition| {
+        partition.log_start_offset().0
+    }),
+    (family("milena_partition_log_end_offset", "The offset that the next record gets"), |partition| {
+        partition.log_end_offset().0
+    }),
+    (family("milena_partition_high_watermark", "The offset after the last committed record"), |partition| {
+        partition.high_watermark().0
+    }),
+];
+
+const HOSTED: Family = family("milena_partitions", "Partitions with a replica on this broker");
+const LED: Family = family("milena_partitions_led", "Partitions that this broker leads");
+const PRODUCER_IDS: Family =
+    family("milena_producer_ids", "Idempotent producers that are remembered, over all partitions");
+
+const UNCLEANABLE: Family =
+    family("milena_uncleanable_partitions", "Compacted logs that the cleaner leaves alone after an error");
+
+const UNAVAILABLE_TOTAL: Family =
+    family("milena_unavailable_replicas", "Replicas on this broker that do not serve or cannot append");
+const UNAVAILABLE: Family = family(
+    "milena_replica_unavailable",
+    "1 for each replica on this broker that does not serve or cannot append",
+);
+
+const UNDER_REPLICATED: Family =
+    family("milena_under_replicated_partitions", "Partitions led here of which a replica is not in sync");
+const UNDER_MIN_ISR: Family = family(
+    "milena_under_min_isr_partitions",
+    "Partitions led here with fewer replicas in sync than min.insync.replicas",
+);
+const AT_MIN_ISR: Family = family(
+    "milena_at_min_isr_partitions",
+    "Partitions led here with as many replicas in sync as min.insync.replicas",
+);
+
+const LATE_TRANSACTIONS: Family = family(
+    "milena_late_transaction_partitions",
+    "Partitions led here with a transaction open for 5 minutes more than transaction.max.timeout.ms",
+);
+/// What Kafka adds to the longest time-out before it calls a transaction late.
+const LATE_AFTER_MS: i64 = 5 * 60_000;
+
+pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
+    let mut all = broker.map(|broker| broker.partitions.all()).unwrap_or_default();
+    all.sort_unstable_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+    page.gauge(HOSTED, count(all.len()))?;
+    page.gauge(LED, count(all.iter().filter(|partition| partition.progress().is_leader).count()))?;
+    page.gauge(PRODUCER_IDS, count(all.iter().map(|partition| partition.producer_count()).sum()))?;
+    page.gauge(UNCLEANABLE, count(all.iter().filter(|partition| partition.is_uncleanable()).count()))?;
+    let in_sync: Vec<_> = all.iter().map(|partition| partition.in_sync()).collect();
+    let counted = |of: fn(&InSync) -> bool| count(in_sync.iter().filter(|in_sync| of(in_sync)).count());
+    page.gauge(UNDER_REPLICATED, counted(|in_sync| in_sync.is_under_replicated))?;
+    page.gauge(UNDER_MIN_ISR, counted(|in_sync| in_sync.is_under_min))?;
+    page.gauge(AT_MIN_ISR, counted(|in_sync| in_sync.is_at_min))?;
+    let timeout_ms_max =
+        broker.map_or(0, |broker| broker.config.properties.int(&coordinators::TRANSACTION_MAX_TIMEOUT_MS));
+    let silence_ms_max = i64::from(timeout_ms_max) + LATE_AFTER_MS;
+    let late = all.iter().filter(|partition| partition.has_late_transaction(silence_ms_max));
+    page.gauge(LATE_TRANSACTIONS, count(late.count()))?;
+    write_unavailable(broker, page)?;
+    all.truncate(PARTITIONS_MAX);
+    write_topics(&all, page)?;
+    let numbers: Vec<String> = all.iter().map(|partition| partition.index.to_string()).collect();
+    for (family, of) in PARTITIONS {
+        let series = all.iter().zip(&numbers).map(|(partition, number)| {
+            ([("topic", &*partition.topic), ("partition", number.as_str())], of(partition))
+        });
+        page.gauges(family, series)?;
+    }
+    Ok(())
+}
+
+fn write_unavailable(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
+    let mut replicas = broker.map(|broker| broker.partitions.unavailable()).unwrap_or_default();
+    page.gauge(UNAVAILABLE_TOTAL, count(replicas.len()))?;
+    replicas.truncate(PARTITIONS_MAX);
+    let numbers: Vec<String> = replicas.iter().map(|replica| replica.key.index.to_string()).collect();
+    let series = replicas.iter().zip(&numbers).map(|(replica, number)| {
+        let (topic, reason) = (replica.key.topic.as_str(), replica.reason.label());
+        ([("topic", topic), ("partition", number.as_str()), ("reason", reason)], 1_i64)
+    });
+    page.gauges(UNAVAILABLE, series)
+}
+
+fn write_topics(all: &[Arc<Partition>], page: &mut Page<'_>) -> fmt::Result {
+    for (family, of) in TOPICS {
+        let series = all.chunk_by(|a, b| a.topic == b.topic).map(|partitions| {
+            ([("topic", &*partitions[0].topic)], of(&partitions[0].traffic).load(Ordering::Relaxed))
+        });
+        page.counters(family, series)?;
+    }
+    Ok(())
+}
+
+fn count(number: usize) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,361 @@
+//! The partitions of this broker: found by name or topic id, opened, changed and deleted as the metadata image says.
+//!
+//! Look-ups read an immutable map and never wait. [`Partitions::apply`] is called once per new image, in order, before
+//! the image is shown to anybody: whoever sees a topic can use it. A deleted partition's folder is renamed at once and
+//! removed in the background.
+//!
+//! The quorum formats the log directories before they come here, when they are locked. `__cluster_metadata-0` in one of
+//! them belongs to the quorum and is left alone. Where a log is not in the directory that its record names, the
+//! controller is told ([`Assignments`]).
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::ArcSwap;
+use bytestring::ByteString;
+use milena_core::config::Properties;
+use milena_core::config::effective::TopicConfig;
+use milena_core::metadata::directory::LOST;
+use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
+use milena_core::partition::{Leadership, LiveBroker};
+use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
+use milena_storage::{Disk, PartitionKey, Run};
+use tokio::sync::Notify;
+
+use crate::config::{Config, LiveProperties};
+use crate::metrics::{StorageMetrics, TrafficByTopic};
+use crate::quorum::Directory;
+use crate::replica::partition::Partition;
+use crate::replica::throttle::Throttle;
+use crate::rpc::update_queue::Key;
+
+mod assignments;
+mod checkpoints;
+mod compact;
+mod created_logs;
+mod deletion;
+mod dir_failure;
+mod health;
+mod hosting;
+mod log_dir;
+mod lost;
+mod maintain;
+mod moves;
+mod offline;
+mod producer_ids;
+mod recover;
+mod reopen;
+mod shutdown;
+mod truncation;
+mod unavailable;
+
+pub(crate) use assignments::Assignments;
+use deletion::Condemned;
+pub(crate) use deletion::NewStart;
+use hosting::LogToOpen;
+use log_dir::LogDirs;
+pub(crate) use log_dir::{LogDir, absolute, volume_bytes};
+use lost::LostLogs;
+use moves::Moves;
+use offline::OfflineReplica;
+use producer_ids::ProducerIds;
+pub(crate) use truncation::Truncation;
+
+/// The partitions on this broker. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Partitions(Arc<Inner>);
+
+struct Inner {
+    node_id: NodeId,
+    disk: Arc<dyn Disk>,
+    dirs: LogDirs,
+    properties: Properties,
+    live: LiveProperties,
+    /// The logs are open, so that it depends on this run how the next one finds them.
+    is_recovered: AtomicBool,
+    hosted: ArcSwap<Hosted>,
+    metrics: StorageMetrics,
+    traffic: TrafficByTopic,
+    assignments: Assignments,
+    lost: LostLogs,
+    moves: Moves,
+    /// One change at a time.
+    changes: Mutex<()>,
+    producer_ids: ProducerIds,
+    condemned: Condemned,
+    offline: Mutex<BTreeMap<Key, OfflineReplica>>,
+    /// `log.txnindex.rebuild`.
+    rebuilds_aborted_indexes: bool,
+    /// Logs were opened that could not be before.
+    reopened: Notify,
+}
+
+/// What is there, and the image that says so.
+#[derive(Clone, Default)]
+struct Hosted {
+    image: MetadataImage,
+    by_id: imbl::HashMap<TopicId, Arc<HostedTopic>>,
+    by_name: imbl::HashMap<ByteString, Arc<HostedTopic>>,
+    /// An offline replica has returned in the change that is being made.
+    has_reopened: bool,
+}
+
+/// The partitions of one topic that are here.
+type HostedTopic = BTreeMap<PartitionIndex, Arc<Partition>>;
+
+impl Partitions {
+    /// Takes over the log directories, which are locked and formatted. No log is opened yet.
+    pub(crate) fn open(
+        config: &Config,
+        directories: &[Directory],
+        disk: Arc<dyn Disk>,
+        live: LiveProperties,
+        metrics: StorageMetrics,
+    ) -> anyhow::Result<Self> {
+        let dirs = LogDirs::open(config, directories, &*disk, (live.clone(), &metrics))?;
+        let moves = Moves::new(Throttle::of_moves(&live));
+        Ok(Self(Arc::new(Inner {
+            node_id: config.node_id,
+            disk,
+            dirs,
+            properties: config.properties.clone(),
+            live,
+            is_recovered: AtomicBool::new(false),
+            hosted: ArcSwap::default(),
+            metrics,
+            traffic: TrafficByTopic::default(),
+            assignments: Assignments::default(),
+            lost: LostLogs::default(),
+            moves,
+            changes: Mutex::new(()),
+            producer_ids: ProducerIds::default(),
+            condemned: Condemned::default(),
+            offline: Mutex::default(),
+            rebuilds_aborted_indexes: config.rebuilds_aborted_indexes,
+            reopened: Notify::new(),
+        })))
+    }
+
+    /// Remembers under which epoch this broker is registered, or is about to be. Goes on in the background when it is
+    /// dropped.
+    pub(crate) fn mark_run(&self, run: Run) -> impl Future<Output = ()> + use<> {
+        let partitions = self.clone();
+        let marked = crate::runtime::task::spawn_blocking(move || {
+            partitions.0.dirs.mark_run(&*partitions.0.disk, run)
+        });
+        async move { marked.await.unwrap_or_default() }
+    }
+
+    /// The run before this one, if all it had written is here; none after a crash of the machine.
+    pub(crate) fn last_run(&self) -> Option<Run> {
+        self.0.dirs.last_run()
+    }
+
+    /// The log directories.
+    pub(crate) fn dirs(&self) -> &[Arc<LogDir>] {
+        self.0.dirs.all()
+    }
+
+    /// The ids of the log directories that take no new replicas.
+    pub(crate) fn cordoned(&self) -> Vec<Uuid> {
+        self.0.dirs.cordoned()
+    }
+
+    /// What the controller is told of the directories of logs.
+    pub(crate) fn assignments(&self) -> &Assignments {
+        &self.0.assignments
+    }
+
+    /// The partition of a topic's name.
+    pub(crate) fn of(&self, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
+        let hosted = self.0.hosted.load();
+        match hosted.by_name.get(topic).and_then(|partitions| partitions.get(&index)) {
+            Some(partition) => Ok(partition.clone()),
+            None => Err(match hosted.image.partition(topic, index) {
+                Some(image) => self.0.absence(image),
+                None => ErrorCode::UnknownTopicOrPartition,
+            }),
+        }
+    }
+
+    /// The partition of a topic's id.
+    pub(crate) fn of_id(&self, topic: TopicId, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
+        let hosted = self.0.hosted.load();
+        match hosted.by_id.get(&topic).and_then(|partitions| partitions.get(&index)) {
+            Some(partition) => Ok(partition.clone()),
+            None => Err(match hosted.image.topic_by_id(topic).map(|topic| topic.partition(index)) {
+                Some(Some(image)) => self.0.absence(image),
+                Some(None) => ErrorCode::UnknownTopicOrPartition,
+                None => ErrorCode::UnknownTopicId,
+            }),
+        }
+    }
+
+    /// Every partition here.
+    pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
+        self.0.hosted.load().partitions().cloned().collect()
+    }
+
+    /// Resolves when logs were opened, at other times than in [`Partitions::apply`], that could not be before.
+    pub(crate) async fn reopened(&self) {
+        self.0.reopened.notified().await;
+    }
+
+    /// Brings what is here in line with `image`. The changes are those since the image that the logs were opened or last
+    /// changed for, which only this type knows.
+    pub(crate) fn apply(&self, image: &MetadataImage) {
+        self.0.change_hosted(|hosted| self.apply_to(hosted, image));
+    }
+
+    fn apply_to(&self, hosted: &mut Hosted, image: &MetadataImage) {
+        let delta = &MetadataDelta::between(&hosted.image, image);
+        hosted.image = image.clone();
+        // A topic may be created again under the name of one that is deleted, so the old folders move first.
+        let deleted: Vec<_> = delta.deleted_topics.iter().flat_map(|topic| hosted.remove(topic)).collect();
+        self.0.delete(&deleted);
+        delta.deleted_topics.iter().for_each(|topic| self.0.traffic.forget(topic.id));
+        self.0.forget_unassigned(image);
+        self.0.rename_deleted(image);
+        self.0.forget_lost(image);
+        let mut removed = Vec::new();
+        for topic in &delta.created_topics {
+            self.host(hosted, topic, &mut removed);
+        }
+        for (_, topic) in &delta.changed_topics {
+            self.host(hosted, topic, &mut removed);
+        }
+        if !delta.changed_brokers.is_empty() {
+            for partition in hosted.partitions() {
+                let topic = image.topic_by_id(partition.topic_id);
+                let assigned = topic.and_then(|topic| topic.partition(partition.index));
+                partition.see_brokers(&|node| live_replica(image, assigned?, node));
+            }
+        }
+        self.configure(hosted, delta);
+        self.0.delete(&removed);
+    }
+
+    /// Opens the partitions of `topic` that belong here, updates those that are here, takes out the others.
+    fn host(&self, hosted: &mut Hosted, topic: &TopicImage, removed: &mut Vec<Arc<Partition>>) {
+        let mut partitions =
+            hosted.by_id.get(&topic.id).map(|topic| HostedTopic::clone(topic)).unwrap_or_default();
+        let config = OnceCell::new();
+        let config = || config.get_or_init(|| self.0.topic_config(&hosted.image, &topic.name)).clone();
+        for (index, image) in topic.partitions() {
+            if !image.replicas.contains(&self.0.node_id) {
+                removed.extend(partitions.remove(&index));
+                continue;
+            }
+            let create = || {
+                let dir = self.0.place(topic, (index, image))?;
+                let log = LogToOpen { topic, index, config: config(), dir, recovery: None };
+                if self.0.is_opening(&log.key()) {
+                    return self.0.serve_or_take_offline(
+                        &log,
+                        Err(anyhow::anyhow!("a deleted log of this name is being opened")),
+                    );
+                }
+                self.0.serve_or_take_offline(&log, self.0.open_partition(&log))
+            };
+            if let Some(partition) = partitions.get(&index).cloned().or_else(create) {
+                self.0.take_role(&hosted.image, &partition, image);
+                self.0.report_directory(&hosted.image, &partition);
+                partitions.insert(index, partition);
+            }
+        }
+        hosted.put(topic.id, &topic.name, partitions);
+    }
+
+    fn configure(&self, hosted: &Hosted, delta: &MetadataDelta) {
+        let all = delta.broker_configs_changed();
+        let changed = delta.changed_topic_configs().filter_map(|name| hosted.by_name.get(name));
+        let topics: Vec<&Arc<HostedTopic>> =
+            if all { hosted.by_name.values().collect() } else { changed.collect() };
+        for topic in topics {
+            let Some((_, first)) = topic.first_key_value() else { continue };
+            let config = self.0.topic_config(&hosted.image, &first.topic);
+            topic.values().for_each(|partition| partition.configure(config.clone()));
+        }
+    }
+}
+
+impl Hosted {
+    fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
+        self.by_id.values().flat_map(|topic| topic.values())
+    }
+
+    fn put(&mut self, id: TopicId, name: &ByteString, partitions: HostedTopic) {
+        let partitions = Arc::new(partitions);
+        self.by_id.insert(id, partitions.clone());
+        self.by_name.insert(name.clone(), partitions);
+    }
+
+    fn insert_partition(&mut self, partition: Arc<Partition>) {
+        self.change_topic(&partition.clone(), |topic| drop(topic.insert(partition.index, partition)));
+    }
+
+    fn remove_partition(&mut self, partition: &Partition) {
+        self.change_topic(partition, |topic| drop(topic.remove(&partition.index)));
+    }
+
+    /// Copies the topic only if a published [`Hosted`] shares it.
+    fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
+        self.by_name.remove(&partition.topic);
+        let mut topic = self.by_id.remove(&partition.topic_id).map(Arc::unwrap_or_clone).unwrap_or_default();
+        change(&mut topic);
+        self.put(partition.topic_id, &partition.topic, topic);
+    }
+
+    fn remove(&mut self, topic: &TopicImage) -> Vec<Arc<Partition>> {
+        self.by_name.remove(&topic.name);
+        let partitions = self.by_id.remove(&topic.id);
+        partitions.map(|topic| topic.values().cloned().collect()).unwrap_or_default()
+    }
+}
+
+impl Inner {
+    /// Why a partition of the image is not here.
+    fn absence(&self, image: &PartitionImage) -> ErrorCode {
+        let belongs_here = image.replicas.contains(&self.node_id);
+        if belongs_here { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
+    }
+
+    fn topic_config(&self, image: &MetadataImage, topic: &str) -> Arc<TopicConfig> {
+        Arc::new(image.topic_config(self.node_id, topic, &self.properties))
+    }
+
+    fn lock_changes(&self) -> MutexGuard<'_, ()> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Leads, follows or does neither, as `assigned` says, which is of `image`.
+    fn take_role(&self, image: &MetadataImage, partition: &Partition, assigned: &PartitionImage) {
+        let (epoch, partition_epoch) = (assigned.leader_epoch, assigned.partition_epoch);
+        if assigned.leader == self.node_id {
+            let (replicas, isr) = (assigned.replicas.clone(), assigned.isr.clone());
+            let leadership = Leadership { epoch, partition_epoch, replicas, isr };
+            partition.lead(leadership, &|node| live_replica(image, assigned, node));
+        } else if assigned.leader == NodeId::NONE {
+            partition.resign(epoch);
+        } else {
+            partition.follow(epoch, partition_epoch);
+        }
+    }
+}
+
+/// Of `node`, where its replica can be used. One in a directory that failed is not waited for, unlike in Apache Kafka.
+fn live_replica(image: &MetadataImage, assigned: &PartitionImage, node: NodeId) -> Option<LiveBroker> {
+    let broker = image.broker(node).filter(|broker| !broker.fenced)?;
+    // A log that was lost is being filled again.
+    assigned.directory(node).filter(|directory| *directory == LOST || broker.has_online(*directory))?;
+    Some(LiveBroker { epoch: broker.epoch, is_stopping: broker.in_controlled_shutdown })
+}
+
+fn key(topic: &TopicImage, index: PartitionIndex) -> PartitionKey {
+    PartitionKey { topic: topic.name.to_string(), index }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,223 @@
+//! The checkpoint files of a log directory: recovery points, log start offsets, high watermarks and cleaner offsets.
+//!
+//! A line names its partition but not the topic id, so it must never outlive the records that it describes. Before a log is
+//! created, moved into the directory or truncated, its lines are removed or lowered, and the files are written. If that
+//! fails, the log does not change.
+//!
+//! The directory keeps all lines in memory. Those of a log that is offline or missing stay as they are. Nothing is written to
+//! a directory that failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{MutexGuard, PoisonError};
+
+use milena_protocol::Offset;
+use milena_storage::dir::{self, Offsets};
+use milena_storage::{Disk, PartitionKey, StorageError};
+
+use super::{Hosted, Inner, LogDir, Partitions};
+use crate::replica::partition::Partition;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum File {
+    RecoveryPoints,
+    StartOffsets,
+    HighWatermarks,
+    CleanerOffsets,
+}
+
+impl File {
+    pub(super) const ALL: [Self; 4] =
+        [Self::RecoveryPoints, Self::StartOffsets, Self::HighWatermarks, Self::CleanerOffsets];
+
+    /// -1 stands for no line.
+    fn offset(self, partition: &Partition) -> Offset {
+        match self {
+            Self::RecoveryPoints => partition.recovery_point(),
+            Self::StartOffsets => partition.log_start_offset(),
+            Self::HighWatermarks => partition.high_watermark(),
+            Self::CleanerOffsets => partition.cleaned_to(),
+        }
+    }
+
+    /// `None` if the absence of the file has a meaning, and it is absent or damaged.
+    fn read(self, disk: &dyn Disk, folder: &Path) -> Result<Option<Offsets>, StorageError> {
+        match self {
+            Self::RecoveryPoints => dir::read_recovery_points(disk, folder),
+            Self::StartOffsets => dir::read_start_offsets(disk, folder).map(Some),
+            Self::HighWatermarks => dir::read_high_watermarks(disk, folder),
+            Self::CleanerOffsets => dir::read_cleaner_offsets(disk, folder).map(Some),
+        }
+    }
+
+    fn write(self, disk: &dyn Disk, folder: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+        match self {
+            Self::RecoveryPoints => dir::write_recovery_points(disk, folder, offsets),
+            Self::StartOffsets => dir::write_start_offsets(disk, folder, offsets),
+            Self::HighWatermarks => dir::write_high_watermarks(disk, folder, offsets),
+            Self::CleanerOffsets => dir::write_cleaner_offsets(disk, folder, offsets),
+        }
+    }
+}
+
+/// The lines of all files. Arrays are indexed by [`File`].
+#[derive(Debug, Default)]
+pub(super) struct Checkpoints {
+    lines: BTreeMap<PartitionKey, [Offset; 4]>,
+    /// The file was absent or damaged at the start.
+    was_absent: [bool; 4],
+    /// The file differs from `lines`.
+    is_stale: [bool; 4],
+    /// The files may have higher offsets for these partitions than `lines`, or lines that were removed.
+    lowered: BTreeSet<PartitionKey>,
+}
+
+impl Checkpoints {
+    pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Self, StorageError> {
+        let mut checkpoints = Self::default();
+        for file in File::ALL {
+            let offsets = file.read(disk, folder)?;
+            checkpoints.was_absent[file as usize] = offsets.is_none();
+            offsets.iter().flatten().for_each(|(key, offset)| checkpoints.set(file, key, *offset));
+        }
+        checkpoints.is_stale = checkpoints.was_absent;
+        Ok(checkpoints)
+    }
+
+    pub(super) fn was_absent(&self, file: File) -> bool {
+        self.was_absent[file as usize]
+    }
+
+    pub(super) fn offset(&self, file: File, key: &PartitionKey) -> Option<Offset> {
+        self.lines.get(key).map(|line| line[file as usize]).filter(|offset| *offset >= Offset::ZERO)
+    }
+
+    pub(super) fn offsets(&self, file: File) -> Offsets {
+        self.lines.keys().filter_map(|key| Some((key.clone(), self.offset(file, key)?))).collect()
+    }
+
+    pub(super) fn set(&mut self, file: File, key: &PartitionKey, offset: Offset) {
+        let before = self.offset(file, key).unwrap_or(Offset::NONE);
+        if offset == before {
+            return;
+        }
+        if offset < before {
+            self.lowered.insert(key.clone());
+        }
+        self.lines.entry(key.clone()).or_insert([Offset::NONE; 4])[file as usize] = offset;
+        self.is_stale[file as usize] = true;
+    }
+
+    /// Sets the lines of `files` to the present offsets of a partition.
+    pub(super) fn update(&mut self, files: &[File], partition: &Partition) {
+        files.iter().for_each(|file| self.set(*file, &partition.key, file.offset(partition)));
+    }
+
+    /// Lowers the lines of a partition that are above `end`.
+    pub(super) fn lower(&mut self, key: &PartitionKey, end: Offset) {
+        for file in File::ALL {
+            self.set(file, key, self.offset(file, key).unwrap_or(Offset::NONE).min(end));
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &PartitionKey) {
+        self.lower(key, Offset::NONE);
+        self.lines.remove(key);
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&PartitionKey) -> bool) {
+        let removed: Vec<_> = self.lines.keys().filter(|key| !keep(key)).cloned().collect();
+        removed.iter().for_each(|key| self.remove(key));
+    }
+}
+
+impl LogDir {
+    pub(super) fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
+        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes the stale ones of `files`. A file that cannot be written stays stale, and the directory learns of the error.
+    pub(super) fn write_checkpoints(&self, disk: &dyn Disk, files: &[File]) -> Result<(), StorageError> {
+        if !self.is_online() {
+            return Err(StorageError::Closed { path: self.folder.clone() });
+        }
+        let mut checkpoints = self.checkpoints();
+        for file in files.iter().copied() {
+            if checkpoints.is_stale[file as usize] {
+                file.write(disk, &self.folder, &checkpoints.offsets(file)).inspect_err(|error| {
+                    if !self.health.report(error) {
+                        tracing::error!(%error, "cannot write checkpoint; it stays stale");
+                    }
+                })?;
+                checkpoints.is_stale[file as usize] = false;
+            }
+        }
+        if !checkpoints.is_stale.contains(&true) {
+            checkpoints.lowered.clear();
+        }
+        Ok(())
+    }
+
+    /// Writes the files if lines of this partition were lowered or removed. One call serves all such partitions.
+    pub(super) fn write_lowered(&self, disk: &dyn Disk, key: &PartitionKey) -> Result<(), StorageError> {
+        let is_lowered = self.checkpoints().lowered.contains(key);
+        if is_lowered { self.write_checkpoints(disk, &File::ALL) } else { Ok(()) }
+    }
+}
+
+impl Partitions {
+    /// Moves recovery points that fell far behind, and writes all of them.
+    pub(super) fn write_recovery_points(&self) -> Result<(), StorageError> {
+        for partition in self.all() {
+            // After a failure the recovery point stays where it was.
+            partition.checkpoint_if_far().ok();
+        }
+        self.write_checkpoint(File::RecoveryPoints)
+    }
+
+    pub(super) fn write_start_offsets(&self) -> Result<(), StorageError> {
+        self.write_checkpoint(File::StartOffsets)
+    }
+
+    pub(super) fn write_high_watermarks(&self) -> Result<(), StorageError> {
+        self.write_checkpoint(File::HighWatermarks)
+    }
+
+    fn write_checkpoint(&self, file: File) -> Result<(), StorageError> {
+        let _changes = self.0.lock_changes();
+        self.0.write_checkpoints(&self.0.hosted.load(), &[file])
+    }
+
+    /// Writes one file of the directory of a partition with the present offsets.
+    pub(super) fn write_checkpoint_for(&self, partition: &Partition, file: File) -> Result<(), StorageError> {
+        let _changes = self.0.lock_changes();
+        self.0.write_checkpoints_in(&partition.dir(), &self.0.hosted.load(), &[file])
+    }
+}
+
+impl Inner {
+    /// Writes `files` of every directory with the present offsets. The caller holds the lock of changes.
+    pub(super) fn write_checkpoints(&self, hosted: &Hosted, files: &[File]) -> Result<(), StorageError> {
+        let written: Vec<_> =
+            self.dirs.online().map(|dir| self.write_checkpoints_in(dir, hosted, files)).collect();
+        written.into_iter().collect()
+    }
+
+    pub(super) fn write_checkpoints_in(
+        &self,
+        dir: &LogDir,
+        hosted: &Hosted,
+        files: &[File],
+    ) -> Result<(), StorageError> {
+        let lists_new_logs = {
+            let mut checkpoints = dir.checkpoints();
+            hosted.partitions().filter(|it| it.is_in(dir)).for_each(|it| checkpoints.update(files, it));
+            files.contains(&File::HighWatermarks) && checkpoints.is_stale[File::HighWatermarks as usize]
+        };
+        dir.write_checkpoints(&*self.disk, files)?;
+        if lists_new_logs {
+            dir.made.clear(&*self.disk, &dir.folder);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! The log cleaner: `log.cleaner.threads` threads that clean the dirtiest compacted log, one at a time each.
+//!
+//! A log whose batches cannot be cleaned is skipped until it is opened again. Where cleaning ended is noted in
+//! `cleaner-offset-checkpoint`; a crash before that repeats a cleaning, which changes nothing.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use milena_core::config::broker::log;
+use milena_core::partition::{CleaningPlan, dirtiest};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::checkpoints::File;
+use super::{Partitions, maintain::millis};
+use crate::replica::partition::{Compacted, Failure, Partition, TableLimits, now};
+use crate::runtime::task;
+
+/// The longest pause at a time, after which a throttled cleaning looks whether it is to stop.
+const NAP_MAX: Duration = Duration::from_millis(100);
+
+impl Partitions {
+    /// Starts the cleaner threads, which end with `stop`.
+    pub(super) fn compact_in_background(&self, tasks: &TaskTracker, stop: &CancellationToken) {
+        if !self.0.properties.boolean(&log::LOG_CLEANER_ENABLE) {
+            return;
+        }
+        let threads = u32::try_from(self.0.properties.int(&log::LOG_CLEANER_THREADS)).unwrap_or(0);
+        for _ in 0..threads {
+            let (partitions, stop) = (self.clone(), stop.clone());
+            let clean = async move {
+                while !stop.is_cancelled() {
+                    let (turn, stopped) = (partitions.clone(), stop.clone());
+                    let clean = move || turn.compact_dirtiest(threads, &stopped);
+                    let done = task::spawn_blocking(task::noted("log cleaner", clean));
+                    if done.await.unwrap_or(false) {
+                        continue;
+                    }
+                    let pause = millis(partitions.0.live.current().long(&log::LOG_CLEANER_BACKOFF_MS));
+                    tokio::select! {
+                        () = stop.cancelled() => {}
+                        () = tokio::time::sleep(pause) => {}
+                    }
+                }
+            };
+            task::keep("log cleaner", tasks.track_future(clean));
+        }
+    }
+
+    /// Cleans the log that needs it most. Returns false if none does or the cleaning failed, so that the caller pauses.
+    pub(super) fn compact_dirtiest(&self, threads: u32, stop: &CancellationToken) -> bool {
+        let may_grow = |partition: &Arc<Partition>| partition.dir().health.check_write().is_ok();
+        let Some((partition, plan)) = dirtiest(self.all().into_iter().filter(may_grow).filter_map(planned))
+        else {
+            return false;
+        };
+        // Another thread may have been faster.
+        let Some(_claim) = partition.claim() else { return true };
+        let properties = self.0.live.current();
+        let limits = TableLimits {
+            bytes_max: u64::try_from(properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0)
+                / u64::from(threads.max(1)),
+            load_factor: properties.real(&log::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
+        };
+        let bytes_per_second =
+            properties.real(&log::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND) / f64::from(threads.max(1));
+        let mut throttle = Throttle { started: Instant::now(), bytes: 0.0, bytes_per_second };
+        let started = Instant::now();
+        let prepared = partition.prepare_cleaning();
+        let prepared = prepared.and_then(|()| {
+            self.write_checkpoint_for(&partition, File::RecoveryPoints).map_err(|_| Failure::Undone)
+        });
+        let done = prepared
+            .and_then(|()| partition.compact(&plan, limits, &mut |bytes| throttle.spend(bytes, stop)));
+        self.conclude(&partition, &plan, done, started.elapsed())
+    }
+
+    fn conclude(
+        &self,
+        partition: &Partition,
+        plan: &CleaningPlan,
+        done: Result<Option<Compacted>, Failure>,
+        elapsed: Duration,
+    ) -> bool {
+        let (topic, index, from) = (&partition.topic, partition.index.0, plan.dirty.start.0);
+        match done {
+            Ok(Some(done)) if done.end > plan.dirty.start => {
+                let Compacted { end, keys, bytes_before, bytes_after } = done;
+                self.0.metrics.cleaner.cleaned(bytes_before, bytes_after, elapsed);
+                let elapsed_ms = elapsed.as_millis();
+                tracing::info!(%topic, partition = index, from, to = end.0, keys, bytes_before, bytes_after, elapsed_ms, "log compacted");
+                // With a stale cleaner offset the next start repeats the cleaning.
+                self.write_checkpoint_for(partition, File::CleanerOffsets).ok();
+            }
+            Ok(Some(_)) => {
+                partition.give_up_cleaning();
+                tracing::error!(%topic, partition = index, from, "not compacted any more: log.cleaner.dedupe.buffer.size has no room for the keys of one batch");
+            }
+            Ok(None) => {}
+            Err(Failure::Undone | Failure::Closed) => return false,
+        }
+        true
+    }
+}
+
+/// A partition with its plan, if there is anything to clean.
+fn planned(partition: Arc<Partition>) -> Option<(Arc<Partition>, CleaningPlan)> {
+    partition.plan_cleaning(now()).ok()?.map(|plan| (partition, plan))
+}
+
+/// Keeps to `log.cleaner.io.max.bytes.per.second`.
+struct Throttle {
+    started: Instant,
+    bytes: f64,
+    bytes_per_second: f64,
+}
+
+impl Throttle {
+    /// Waits until `bytes` may be read. False when everything is to stop.
+    fn spend(&mut self, bytes: u64, stop: &CancellationToken) -> bool {
+        self.bytes += bytes as f64;
+        let due = Duration::try_from_secs_f64(self.bytes / self.bytes_per_second).unwrap_or(Duration::MAX);
+        while !stop.is_cancelled() {
+            let ahead = due.saturating_sub(self.started.elapsed());
+            if ahead.is_zero() {
+                return true;
+            }
+            std::thread::sleep(ahead.min(NAP_MAX));
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn throttled_cleaning_takes_its_time_and_stops_at_once() {
+        let (started, stop) = (Instant::now(), CancellationToken::new());
+        let mut throttle = Throttle { started, bytes: 0.0, bytes_per_second: 100_000.0 };
+        assert!((0..10).all(|_| throttle.spend(1_000, &stop)));
+        assert!(started.elapsed() >= Duration::from_millis(100));
+        stop.cancel();
+        assert!(!throttle.spend(u64::MAX, &stop));
+        let mut unbounded = Throttle { started, bytes: 0.0, bytes_per_second: f64::MAX };
+        assert!(unbounded.spend(u64::MAX, &CancellationToken::new()));
+    }
+}

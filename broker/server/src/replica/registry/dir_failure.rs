@@ -1,0 +1,111 @@
+//! A log directory that fails while others go on (KIP-112, KIP-858).
+//!
+//! Its logs are given up: who waits for them is told KAFKA_STORAGE_ERROR, and so is who asks for them, until the controller
+//! has elected other leaders. The controller is told by heartbeats; it takes the directory off the registration, which
+//! must be seen within `log.dir.failure.timeout.ms`, or the process ends. What the directory holds is looked into by the
+//! next start.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use milena_core::config::broker::log;
+use milena_protocol::Uuid;
+
+use super::{LogDir, Partitions};
+use crate::membership::lifecycle::Lifecycle;
+use crate::quorum::QuorumHandle;
+use crate::runtime::task;
+
+impl Partitions {
+    /// Resolves with the reason when this process cannot go on with the directories that are left; gives up the others.
+    /// May be called again.
+    pub(crate) async fn watch_dirs(&self, lifecycle: &Lifecycle, quorum: &QuorumHandle) -> anyhow::Error {
+        let watched = self.dirs().iter().filter(|dir| dir.was_online).cloned();
+        let watch = |dir: Arc<LogDir>| async move {
+            dir.health.failed().await;
+            let (partitions, failed) = (self.clone(), dir.clone());
+            task::spawn_blocking(task::noted("failed log directory", move || partitions.give_up(&failed)))
+                .await
+                .ok();
+            self.tell_failure(&dir, lifecycle, quorum).await
+        };
+        let error = tokio::select! {
+            error = first_error(watched.map(watch)) => error,
+            reason = self.0.dirs.failed() => anyhow!("no log directory is left to go on with: {reason}"),
+        };
+        let partitions = self.clone();
+        crate::runtime::task::spawn_blocking(move || partitions.0.dirs.unmark_failed(&*partitions.0.disk))
+            .await
+            .ok();
+        error
+    }
+
+    async fn tell_failure(
+        &self,
+        dir: &LogDir,
+        lifecycle: &Lifecycle,
+        quorum: &QuorumHandle,
+    ) -> anyhow::Result<()> {
+        lifecycle.dir_failed(dir.id).await;
+        let node_id = self.0.node_id;
+        let is_known = |ids: &[Uuid]| !ids.contains(&dir.id);
+        let known =
+            quorum.committed_where(|image| image.broker(node_id).is_none_or(|it| is_known(&it.log_dirs)));
+        let timeout_ms = self.0.properties.long(&log::LOG_DIR_FAILURE_TIMEOUT_MS);
+        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        match tokio::time::timeout(timeout, known).await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(anyhow!("no controller took in that {} failed", dir.folder.display())),
+        }
+    }
+
+    /// Takes out the logs of a directory.
+    pub(super) fn give_up(&self, dir: &LogDir) {
+        self.0.dirs.unmark_failed(&*self.0.disk);
+        let mut lost = 0;
+        self.0.change_hosted(|hosted| {
+            for partition in self.all() {
+                if partition.is_in(dir) {
+                    self.0.take_offline(hosted, &partition);
+                    lost += 1;
+                } else if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {
+                    self.0.cancel_move(&partition);
+                }
+            }
+        });
+        if lost > 0 {
+            tracing::error!(folder = %dir.folder.display(), lost, "logs of a failed directory are given up");
+        }
+    }
+}
+
+/// Resolves with the first error, whatever becomes of the others; never without one.
+async fn first_error(all: impl Iterator<Item = impl Future<Output = anyhow::Result<()>>>) -> anyhow::Error {
+    let mut all: FuturesUnordered<_> = all.collect();
+    while let Some(ended) = all.next().await {
+        if let Err(error) = ended {
+            return error;
+        }
+    }
+    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use futures::future::{pending, ready};
+
+    use super::*;
+
+    #[test]
+    fn directory_that_nobody_takes_in_is_an_error_while_others_are_sound() {
+        let untold = || ready(Err(anyhow!("untold"))).boxed();
+        let error = first_error([pending().boxed(), ready(Ok(())).boxed(), untold()].into_iter());
+        assert_eq!(error.now_or_never().map(|error| error.to_string()), Some("untold".to_owned()));
+        let sound = first_error([pending().boxed(), ready(Ok(())).boxed()].into_iter());
+        assert!(sound.now_or_never().is_none());
+    }
+}

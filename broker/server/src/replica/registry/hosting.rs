@@ -1,0 +1,194 @@
+//! How a partition comes to this broker: its directory, its log, and the directory that the controller is told.
+
+use std::sync::Arc;
+
+use milena_core::config::broker::server;
+use milena_core::config::effective::TopicConfig;
+use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
+use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
+use milena_protocol::{NodeId, Offset, PartitionIndex};
+use milena_storage::{Opening, PartitionKey, StorageError, dir};
+
+use super::checkpoints::File;
+use super::lost::is_electable;
+use super::{Inner, LogDir, key, live_replica};
+use crate::replica::partition::{Opened, Partition};
+
+/// A log to open or to create.
+pub(super) struct LogToOpen<'a> {
+    pub(super) topic: &'a TopicImage,
+    pub(super) index: PartitionIndex,
+    pub(super) config: Arc<TopicConfig>,
+    pub(super) dir: Arc<LogDir>,
+    /// `None` for a log that is new in the directory.
+    pub(super) recovery: Option<Recovery>,
+}
+
+/// A stored high watermark that makes a log count as incomplete.
+pub(super) const BEYOND_ANY_END: Offset = Offset(i64::MAX);
+
+/// How an existing log is opened. The default is the recovery after a kill.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Recovery {
+    /// A clean shutdown closed the log.
+    pub(super) is_clean: bool,
+    /// Its size at that shutdown.
+    pub(super) size_bytes: Option<u64>,
+    /// The start has already found the id of the topic in the log's directory.
+    pub(super) has_topic_id: bool,
+    /// The recovery point is ignored.
+    pub(super) checks_whole_log: bool,
+    pub(super) rebuilds_aborted_index: bool,
+    /// No power loss explains missing records.
+    pub(super) has_kept_writes: bool,
+}
+
+impl LogToOpen<'_> {
+    pub(super) fn key(&self) -> PartitionKey {
+        key(self.topic, self.index)
+    }
+
+    pub(super) fn assigned(&self) -> Option<&PartitionImage> {
+        self.topic.partition(self.index)
+    }
+
+    /// Whether the opened log ends below an offset that its checkpoints call committed. The stored high watermark is some
+    /// seconds old, so all batches that recovery lost to damage count as committed too.
+    pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
+        let checkpoints = self.dir.checkpoints();
+        let committed =
+            [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, &partition.key));
+        partition.has_lost_batches()
+            || committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
+    }
+
+    fn opening(&self, key: &PartitionKey, recovery: Recovery) -> Opening {
+        let checkpoints = self.dir.checkpoints();
+        let recovery_point =
+            checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
+        // This broker leaves gaps between segments only below the recovery point or the cleaner's offset. Apache Kafka leaves
+        // them in any compacted log, and only a power loss can take the end of a segment.
+        let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
+            || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
+        Opening {
+            clean: recovery.is_clean,
+            recovery_point,
+            start_offset: checkpoints.offset(File::StartOffsets, key),
+            may_have_gaps,
+            cleaned_to: checkpoints.offset(File::CleanerOffsets, key),
+            size_bytes: recovery.size_bytes,
+            rebuilds_aborted_index: recovery.rebuilds_aborted_index,
+            has_kept_writes: recovery.has_kept_writes,
+            ..Opening::default()
+        }
+    }
+}
+
+impl Inner {
+    /// The directory for a log that is not here. `None` if the log is offline, may be in a directory that failed, or is lost
+    /// and must not be created yet. The log counts as in the directory from now on.
+    pub(super) fn place(
+        &self,
+        topic: &TopicImage,
+        (index, assigned): (PartitionIndex, &PartitionImage),
+    ) -> Option<Arc<LogDir>> {
+        if self.offline().contains_key(&(topic.id, index)) || !self.may_make(&(topic.id, index), assigned) {
+            return None;
+        }
+        if let Some(dir) = self.moves.take_wish(&key(topic, index)) {
+            dir.takes_log();
+            return Some(dir);
+        }
+        self.dirs.place(assigned.directory(self.node_id).unwrap_or(UNASSIGNED))
+    }
+
+    /// Reports the directory of a replica unless the metadata has it. A replica in a directory that stays full is reported
+    /// as [`CLOSED`] while another one can lead, so that it leaves its leadership and the ISR.
+    pub(super) fn report_directory(&self, image: &MetadataImage, partition: &Partition) {
+        let (id, dir) = ((partition.topic_id, partition.index), partition.dir());
+        let Some((_, assigned)) = self.assignment(image, &id) else { return };
+        let stored = assigned.directory(self.node_id);
+        let directory = match partition.future_dir() {
+            Some(target) if self.moves.has_reported(&id, stored == Some(target.id)) => target.id,
+            _ if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
+            _ => dir.id,
+        };
+        // Kafka's controller elects by the directory before an assignment, so it needs a second one to end a time offline.
+        let awaits_election = assigned.leader == NodeId::NONE
+            && is_electable(self.node_id, assigned)
+            && image.is_active(self.node_id);
+        if stored != Some(directory) || awaits_election {
+            self.assignments.submit(id, directory);
+        }
+    }
+
+    /// Whether another replica leads, or is in sync and could take over from this one.
+    pub(super) fn can_another_lead(&self, image: &MetadataImage, assigned: &PartitionImage) -> bool {
+        if assigned.leader != self.node_id {
+            return assigned.leader != NodeId::NONE;
+        }
+        let mut others = assigned.isr.iter().filter(|node| **node != self.node_id);
+        others.any(|node| live_replica(image, assigned, *node).is_some_and(|broker| !broker.is_stopping))
+    }
+
+    /// Opens or creates a log. A directory of its name that belongs to another topic is set aside.
+    pub(super) fn open_partition(&self, log: &LogToOpen<'_>) -> anyhow::Result<Partition> {
+        let (key, topic, home, disk) = (log.key(), log.topic, &log.dir, &*self.disk);
+        let folder = home.folder.join(key.to_string());
+        let found = match log.recovery {
+            Some(recovery) if recovery.has_topic_id => Some(topic.id),
+            _ => dir::read_topic_id(disk, &folder)?,
+        };
+        let is_other = found.is_some_and(|id| id != topic.id);
+        let recovery = log.recovery.filter(|_| !is_other);
+        if recovery.is_none() {
+            home.checkpoints().remove(&key);
+            home.write_lowered(disk, &key)?;
+        }
+        if is_other {
+            self.set_aside(home, &key, &folder)?;
+        }
+        let high_watermark = home.checkpoints().offset(File::HighWatermarks, &key);
+        let partition = Partition::open(Opened {
+            disk: &self.disk,
+            folder: &folder,
+            node_id: self.node_id,
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            index: log.index,
+            traffic: self.traffic.of(topic.id),
+            config: log.config.clone(),
+            opening: log.opening(&key, recovery.unwrap_or_default()),
+            high_watermark,
+            dir: home.clone(),
+            lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
+            has_topic_id: found == Some(topic.id),
+        })?;
+        // A power loss may have taken the line of a log that no checkpoint lists yet.
+        let is_listed = high_watermark.is_some() || home.were_made.contains(&(topic.id, log.index));
+        if found != Some(topic.id) || !is_listed {
+            home.made.add(disk, &home.folder, (topic.id, log.index))?;
+        }
+        let cleaned_to = home.checkpoints().offset(File::CleanerOffsets, &key);
+        partition.resume_cleaning(
+            cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())),
+        );
+        if !log.has_lost_records(&partition) {
+            self.lower_checkpoints(&partition)?;
+        }
+        Ok(partition)
+    }
+
+    /// Brings the checkpoints down to what recovery has found, before the log takes appends.
+    pub(super) fn lower_checkpoints(&self, partition: &Partition) -> Result<(), StorageError> {
+        let (dir, key) = (partition.dir(), &partition.key);
+        {
+            let mut checkpoints = dir.checkpoints();
+            checkpoints.lower(key, partition.log_end_offset());
+            if checkpoints.offset(File::RecoveryPoints, key) > Some(partition.recovery_point()) {
+                checkpoints.update(&[File::RecoveryPoints], partition);
+            }
+        }
+        dir.write_lowered(&*self.disk, key)
+    }
+}

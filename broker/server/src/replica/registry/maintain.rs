@@ -1,0 +1,107 @@
+//! What happens to logs in the background: flushing of finished segments, checkpoints, retention,
+//! compaction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_core::config::broker::{coordinators, log, server};
+use milena_storage::StorageError;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Partitions;
+use crate::runtime::task;
+
+/// How often finished segments and deleted files are looked for, once through all logs: an idle broker does little else.
+/// Also the resolution of `flush.ms` and `file.delete.delay.ms`.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Writes one of the files beside the logs.
+type Write = fn(&Partitions) -> Result<(), StorageError>;
+
+/// How often full log directories are probed, and offline replicas are reported and opened again.
+const RESUME_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Partitions {
+    /// Starts the background work, which ends with `stop`.
+    pub(crate) fn maintain(&self, tasks: &TaskTracker, stop: &CancellationToken) {
+        let properties = &self.0.properties;
+        let retention = millis(properties.long(&log::LOG_RETENTION_CHECK_INTERVAL_MS));
+        let interval = |key| millis(properties.int(key).into());
+        let recovery_points = interval(&log::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
+        let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
+        let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
+        self.every(("log flush", LOOK_INTERVAL), (tasks, stop), Self::flush_and_sweep);
+        self.every(("offline replicas", RESUME_INTERVAL), (tasks, stop), Self::report_failures);
+        self.every(("log recovery", RESUME_INTERVAL), (tasks, stop), Self::reopen_logs);
+        let checkpoints: [(Duration, Write); 3] = [
+            (recovery_points, Self::write_recovery_points),
+            (start_offsets, Self::write_start_offsets),
+            (high_watermarks, Self::write_high_watermarks),
+        ];
+        for (interval, write) in checkpoints {
+            // A file that cannot be written stays stale until the next turn.
+            self.every(("checkpoints", interval), (tasks, stop), move |partitions| drop(write(partitions)));
+        }
+        self.every(("retention", retention), (tasks, stop), Self::clean);
+        let expiry = millis(properties.int(&coordinators::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS).into());
+        self.every(("producer expiry", expiry), (tasks, stop), Self::expire_producers);
+        self.compact_in_background(tasks, stop);
+        self.move_in_background(tasks, stop);
+    }
+
+    /// Does `work` again and again. A panic ends one turn.
+    fn every(
+        &self,
+        (name, interval): (&'static str, Duration),
+        (tasks, stop): (&TaskTracker, &CancellationToken),
+        work: impl Fn(&Self) + Send + Sync + 'static,
+    ) {
+        let (partitions, stop) = (self.clone(), stop.clone());
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let work = Arc::new(work);
+        let repeat = async move {
+            loop {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    _ = ticks.tick() => {}
+                }
+                let (work, partitions) = (work.clone(), partitions.clone());
+                task::spawn_blocking(task::noted(name, move || work(&partitions))).await.ok();
+            }
+        };
+        task::keep(name, tasks.track_future(repeat));
+    }
+
+    /// Forgets producers that were silent for too long.
+    fn expire_producers(&self) {
+        let silence_ms_max = i64::from(self.0.live.current().int(&coordinators::PRODUCER_ID_EXPIRATION_MS));
+        for partition in self.all() {
+            partition.expire_producers(silence_ms_max);
+        }
+    }
+
+    pub(super) fn flush_and_sweep(&self) {
+        self.sweep_logs();
+        for partition in self.all() {
+            // The next turn repeats a step that was undone.
+            partition.flush_if_old().ok();
+            partition.sweep().ok();
+        }
+    }
+
+    pub(super) fn clean(&self) {
+        for partition in self.all() {
+            if let Ok(segments @ 1..) = partition.clean() {
+                let start = partition.log_start_offset().0;
+                tracing::info!(topic = %partition.topic, partition = partition.index.0, segments, start, "deleted old segments");
+            }
+        }
+    }
+}
+
+pub(super) fn millis(value: i64) -> Duration {
+    Duration::from_millis(u64::try_from(value).unwrap_or(1).max(1))
+}

@@ -1,0 +1,241 @@
+//! Replicas of this broker that do not serve, and their reports to the controller. [`super::reopen`] brings them back.
+//!
+//! | state | cause | the controller is told | ends |
+//! |---|---|---|---|
+//! | not created | a new log could not be created | [`CLOSED`], if another replica can lead | when a retry succeeds |
+//! | unopened | recovery failed, or the log may be in a failed directory | [`CLOSED`] | when a retry succeeds |
+//! | closed | a change failed and was not undone | [`CLOSED`] | as unopened, once the metadata shows the report |
+//! | incomplete | the log ends below its high watermark, or lost batches to damage | [`INCOMPLETE`] | once the metadata shows the report, and see below |
+//!
+//! A closed replica waits for the metadata because it must not lead again in the same epoch: its log and its pending ISR
+//! change are no longer the same. An incomplete one keeps its stored high watermark or its marker file until then, so the next
+//! start finds the loss too.
+//!
+//! A power loss takes unsynced records from any replica, so the controller's rules for an unclean shutdown decide who leads
+//! then. After any other loss the replica also waits for a leader while another replica can have the records.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
+use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
+use milena_protocol::{NodeId, TopicId};
+use milena_storage::{PartitionKey, StorageError};
+
+use super::checkpoints::File;
+use super::hosting::{LogToOpen, Recovery};
+use super::{Hosted, Inner, LogDir, lost};
+use crate::replica::partition::Partition;
+use crate::rpc::update_queue::Key;
+
+/// The most turns between two attempts to open a log.
+const RETRY_TURNS_MAX: u32 = 30;
+
+pub(super) struct OfflineReplica {
+    pub(super) key: PartitionKey,
+    pub(super) dir: Arc<LogDir>,
+    pub(super) state: State,
+    /// `None` for a log that is to be created.
+    pub(super) recovery: Option<Recovery>,
+    /// Failures in a row, including those of a log that opened and was closed again soon.
+    pub(super) failures: u32,
+    pub(super) turns_to_wait: u32,
+    /// A retry is running, without the lock of changes. The replica must not be deleted meanwhile.
+    pub(super) is_opening: bool,
+    /// The metadata has shown the report of an incomplete log.
+    was_reported: bool,
+}
+
+pub(super) enum State {
+    NotCreated,
+    Unopened,
+    Closed,
+    Incomplete(Arc<Partition>),
+}
+
+impl OfflineReplica {
+    fn new(
+        key: PartitionKey,
+        dir: Arc<LogDir>,
+        state: State,
+        recovery: Option<Recovery>,
+        failures: u32,
+    ) -> Self {
+        let turns_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TURNS_MAX);
+        Self { key, dir, state, recovery, failures, turns_to_wait, is_opening: false, was_reported: false }
+    }
+}
+
+impl Inner {
+    pub(super) fn offline(&self) -> MutexGuard<'_, BTreeMap<Key, OfflineReplica>> {
+        self.offline.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes in the result of opening or creating a log. A log that cannot serve is offline from now on.
+    pub(super) fn serve_or_take_offline(
+        &self,
+        log: &LogToOpen<'_>,
+        opened: anyhow::Result<Partition>,
+    ) -> Option<Arc<Partition>> {
+        let (id, key, mut recovery) = ((log.topic.id, log.index), log.key(), log.recovery);
+        let failures = self.offline().remove(&id).map_or(0, |before| before.failures);
+        let state = match opened {
+            Ok(partition) if !log.has_lost_records(&partition) => {
+                partition.inherit_failures(failures);
+                return Some(Arc::new(partition));
+            }
+            Ok(partition) => {
+                let log_end = partition.log_end_offset().0;
+                tracing::error!(
+                    topic = key.topic,
+                    partition = key.index.0,
+                    log_end,
+                    "log has lost committed records; reporting it to the controller"
+                );
+                // The next start must find the loss too. The periodic work repeats a failed write.
+                log.dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]).ok();
+                State::Incomplete(Arc::new(partition))
+            }
+            Err(error) => {
+                let of_storage = error.downcast_ref::<StorageError>();
+                if of_storage.is_none_or(|error| !log.dir.health.report(error)) {
+                    let error = format!("{error:#}");
+                    tracing::error!(
+                        topic = key.topic,
+                        partition = key.index.0,
+                        error,
+                        "cannot open log, it stays offline until a retry succeeds"
+                    );
+                }
+                if let Some(recovery) = &mut recovery {
+                    // The attempt may have changed the files, and a person may change them before the next one.
+                    (recovery.is_clean, recovery.has_topic_id) = (false, false);
+                    // A check of the whole log truncates it at the damage, so another replica must have the records.
+                    recovery.checks_whole_log = matches!(of_storage, Some(StorageError::Corrupt { .. }))
+                        && log.assigned().is_some_and(|it| lost::others_count(self.node_id, it));
+                }
+                if recovery.is_some() { State::Unopened } else { State::NotCreated }
+            }
+        };
+        self.offline().insert(
+            id,
+            OfflineReplica::new(key, log.dir.clone(), state, recovery, failures.saturating_add(1)),
+        );
+        None
+    }
+
+    /// Takes a partition out of service after its log was closed or its directory failed.
+    pub(super) fn take_offline(&self, hosted: &mut Hosted, partition: &Partition) {
+        self.cancel_move(partition);
+        partition.abandon();
+        hosted.remove_partition(partition);
+        let dir = partition.dir();
+        dir.checkpoints().update(&File::ALL, partition);
+        let is_damaged = partition.close_cause().is_some_and(|cause| cause.is_damage);
+        let recovery = Some(Recovery {
+            rebuilds_aborted_index: is_damaged,
+            has_kept_writes: true,
+            ..Recovery::default()
+        });
+        let failures = partition.recent_failures().saturating_add(1);
+        let replica = OfflineReplica::new(partition.key.clone(), dir, State::Closed, recovery, failures);
+        self.offline().insert((partition.topic_id, partition.index), replica);
+    }
+
+    /// Keeps a replica offline whose log may be in the directory `failed`.
+    pub(super) fn await_directory(&self, topic_id: TopicId, key: PartitionKey, failed: &Arc<LogDir>) {
+        failed.takes_log();
+        let id = (topic_id, key.index);
+        self.offline().insert(
+            id,
+            OfflineReplica::new(key, failed.clone(), State::Unopened, Some(Recovery::default()), 0),
+        );
+    }
+
+    /// Deletes the offline replicas that `image` no longer places on this broker.
+    pub(super) fn forget_unassigned(&self, image: &MetadataImage) {
+        let is_gone = |id: &Key, replica: &mut OfflineReplica| {
+            !replica.is_opening && self.assignment(image, id).is_none()
+        };
+        let gone: Vec<_> = self.offline().extract_if(.., is_gone).collect();
+        for ((topic_id, _), OfflineReplica { key, dir, .. }) in gone {
+            dir.loses_log();
+            dir.checkpoints().remove(&key);
+            self.condemned.add_unrenamed(&dir.folder, key, topic_id);
+        }
+    }
+
+    /// Reports the offline replicas whose state `image` does not show.
+    pub(super) fn report_offline(&self, image: &MetadataImage) {
+        for (id, replica) in self.offline().iter_mut() {
+            let Some((_, assigned)) = self.assignment(image, id) else { continue };
+            // The controller learns of a failed directory from the heartbeats, but the metadata may name another one.
+            let is_named = |dir: &Arc<LogDir>| assigned.directory(self.node_id) == Some(dir.id);
+            if !replica.dir.is_online() && !self.dirs.online().any(is_named) {
+                continue;
+            }
+            replica.was_reported =
+                matches!(replica.state, State::Incomplete(_)) && self.shows_report(assigned, replica);
+            let directory = match replica.state {
+                State::NotCreated if !self.can_another_lead(image, assigned) => replica.dir.id,
+                State::Incomplete(_) if replica.was_reported => continue,
+                State::Incomplete(_) => INCOMPLETE,
+                State::NotCreated | State::Unopened | State::Closed => CLOSED,
+            };
+            if assigned.directory(self.node_id) != Some(directory) && !self.is_lost(assigned) {
+                self.assignments.submit(*id, directory);
+            }
+        }
+    }
+
+    /// Whether `image` shows the report of every offline replica that must not be elected.
+    pub(super) fn shows_offline_replicas(&self, image: &MetadataImage) -> bool {
+        self.offline().iter().filter(|(_, replica)| replica.dir.is_online()).all(|(id, replica)| {
+            self.assignment(image, id).is_none_or(|(_, assigned)| self.shows_report(assigned, replica))
+        })
+    }
+
+    /// Whether the metadata allows an offline replica to serve again.
+    pub(super) fn may_return(&self, assigned: &PartitionImage, replica: &OfflineReplica) -> bool {
+        let may_have_records = |node: &NodeId| {
+            *node != self.node_id && !matches!(assigned.directory(*node), Some(LOST | INCOMPLETE))
+        };
+        let awaits_leader = || {
+            assigned.leader == NodeId::NONE
+                && replica.recovery.is_some_and(|it| it.has_kept_writes)
+                && assigned.replicas.iter().any(may_have_records)
+        };
+        replica.dir.is_online()
+            && match replica.state {
+                State::NotCreated | State::Unopened => true,
+                State::Closed => self.shows_report(assigned, replica),
+                State::Incomplete(_) => self.shows_report(assigned, replica) && !awaits_leader(),
+            }
+    }
+
+    fn shows_report(&self, assigned: &PartitionImage, replica: &OfflineReplica) -> bool {
+        let directory = assigned.directory(self.node_id);
+        self.is_lost(assigned)
+            || match replica.state {
+                State::NotCreated => true,
+                State::Unopened | State::Closed => matches!(directory, Some(CLOSED | INCOMPLETE)),
+                // An unclean election by a person replaces the report with a directory.
+                State::Incomplete(_) => directory == Some(INCOMPLETE) || replica.was_reported,
+            }
+    }
+
+    /// The controller keeps [`LOST`] for a replica outside of the ISR, whatever its broker reports.
+    fn is_lost(&self, assigned: &PartitionImage) -> bool {
+        assigned.directory(self.node_id) == Some(LOST) && !assigned.isr.contains(&self.node_id)
+    }
+
+    /// The metadata of a partition that has a replica on this broker.
+    pub(super) fn assignment<'a>(
+        &self,
+        image: &'a MetadataImage,
+        (topic, index): &Key,
+    ) -> Option<(&'a TopicImage, &'a PartitionImage)> {
+        let topic = image.topic_by_id(*topic)?;
+        Some((topic, topic.partition(*index).filter(|it| it.replicas.contains(&self.node_id))?))
+    }
+}

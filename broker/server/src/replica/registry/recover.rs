@@ -1,0 +1,367 @@
+//! The start: opens every log at once.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use milena_core::config::broker::log;
+use milena_core::metadata::MetadataImage;
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
+use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
+use milena_protocol::Uuid;
+use milena_storage::dir::{self, DELETED_SUFFIX};
+use milena_storage::{PartitionKey, StorageError};
+use rustix::io::Errno;
+
+use super::checkpoints::{Checkpoints, File};
+use super::hosting::{BEYOND_ANY_END, LogToOpen, Recovery};
+use super::lost::is_electable;
+use super::{Hosted, Inner, LogDir, Partitions, key};
+use crate::metrics::StorageMetrics;
+use crate::replica::partition::log_of_future;
+use crate::runtime::task::{self, in_parallel};
+
+/// The metadata log, which is the quorum's.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+/// Ending of the folder of a log that the metadata does not know.
+const STRAY_SUFFIX: &str = "-stray";
+/// Between two lines about the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The directory in which the start found a log, and how to open it.
+type FoundLog = (Arc<LogDir>, Recovery);
+
+/// How far the start came.
+struct Progress<'a> {
+    metrics: &'a StorageMetrics,
+    logs: usize,
+    state: Mutex<State>,
+}
+
+struct State {
+    opened: usize,
+    scanned_bytes: u64,
+    told: Instant,
+}
+
+impl<'a> Progress<'a> {
+    fn new(metrics: &'a StorageMetrics, logs: usize) -> Self {
+        metrics.recovery_begins(logs);
+        let state = Mutex::new(State { opened: 0, scanned_bytes: 0, told: Instant::now() });
+        Self { metrics, logs, state }
+    }
+
+    fn opened(&self, scanned_bytes: u64) {
+        self.metrics.recovered(scanned_bytes);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.opened += 1;
+        state.scanned_bytes += scanned_bytes;
+        if state.told.elapsed() >= PROGRESS_INTERVAL {
+            state.told = Instant::now();
+            let (opened, logs, scanned_bytes) = (state.opened, self.logs, state.scanned_bytes);
+            tracing::info!(opened, logs, scanned_bytes, "opening logs");
+        }
+    }
+
+    fn ended(&self, (started, clean): (Instant, bool), unopened: usize) {
+        let scanned_bytes = self.state.lock().unwrap_or_else(PoisonError::into_inner).scanned_bytes;
+        let (logs, elapsed_ms) = (self.logs, started.elapsed().as_millis());
+        tracing::info!(logs, clean, unopened, scanned_bytes, elapsed_ms, "logs opened");
+    }
+}
+
+impl Partitions {
+    /// Opens the logs of every partition that `image` places here, after a crash with repair. To be called once, before
+    /// the first `apply`.
+    pub(crate) async fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
+        let (partitions, image) = (self.clone(), image.clone());
+        task::spawn_blocking(move || partitions.0.recover(&image)).await.context("recover logs")?
+    }
+}
+
+/// Such an error says nothing about a directory, which would stay offline for the whole run.
+fn is_out_of_files(error: &anyhow::Error) -> bool {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    causes.any(|cause| matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE)))
+}
+
+impl Inner {
+    /// Threads that open or close logs.
+    pub(super) fn threads(&self) -> usize {
+        let threads = self.live.current().int(&log::NUM_RECOVERY_THREADS_PER_DATA_DIR);
+        usize::try_from(threads).unwrap_or(1).max(1)
+    }
+
+    pub(super) fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let logs = self.logs_to_open(image)?;
+        let progress = Progress::new(&self.metrics, logs.len());
+        let opened = in_parallel(logs, self.threads(), |log| {
+            let partition = self.serve_or_take_offline(&log, self.open_partition(&log));
+            progress.opened(partition.as_ref().map_or(0, |it| it.scanned_bytes()));
+            partition
+        });
+        let mut hosted = Hosted { image: image.clone(), ..Hosted::default() };
+        for partition in opened.into_iter().flatten() {
+            if let Some(assigned) = image.partition(&partition.topic, partition.index) {
+                self.take_role(image, &partition, assigned);
+            }
+            hosted.insert_partition(partition);
+        }
+        self.resume_moves(&hosted);
+        hosted.partitions().for_each(|partition| self.report_directory(image, partition));
+        self.report_offline(image);
+        for dir in self.dirs.online().filter(|dir| !dir.has_notes()) {
+            // These files tell a log that is gone from one that never existed. The periodic work repeats a failed write.
+            self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
+        }
+        self.hosted.store(Arc::new(hosted));
+        self.is_recovered.store(true, Ordering::Release);
+        self.forget_power_losses();
+        let clean = self.dirs.all().iter().all(|dir| dir.last_end.is_some());
+        progress.ended((started, clean), self.offline().len());
+        Ok(())
+    }
+
+    /// The logs that the directories hold and the new ones. Only their checkpoint lines and those of lost logs remain.
+    fn logs_to_open<'a>(&self, image: &'a MetadataImage) -> anyhow::Result<Vec<LogToOpen<'a>>> {
+        let found = self.known_logs(image)?;
+        let mut logs = Vec::new();
+        for topic in image.topics() {
+            let config = self.topic_config(image, &topic.name);
+            for (index, assigned) in topic.partitions().filter(|(_, it)| it.replicas.contains(&self.node_id))
+            {
+                let found =
+                    found.get(&key(topic, index)).map(|(dir, recovery)| (dir.clone(), Some(*recovery)));
+                if found.is_none() && !self.offline().contains_key(&(topic.id, index)) {
+                    self.missed(topic.id, &topic.name, (index, assigned));
+                }
+                let placed = found.or_else(|| Some((self.place(topic, (index, assigned))?, None)));
+                logs.extend(placed.map(|(dir, recovery)| LogToOpen {
+                    topic,
+                    index,
+                    config: config.clone(),
+                    dir,
+                    recovery,
+                }));
+            }
+        }
+        self.forget_lost(image);
+        let is_lost = |key: &PartitionKey| {
+            image.topic(&key.topic).is_some_and(|topic| self.is_missing(&(topic.id, key.index)))
+        };
+        for dir in self.dirs.online() {
+            let is_here = |key: &PartitionKey| found.get(key).is_some_and(|(home, _)| Arc::ptr_eq(home, dir));
+            dir.checkpoints().retain(|key| is_here(key) || is_lost(key));
+        }
+        Ok(logs)
+    }
+
+    /// The logs of the image that are in the directories, and what the files beside them say. A directory that cannot be
+    /// looked into goes offline, unless it is the only one.
+    fn known_logs(&self, image: &MetadataImage) -> anyhow::Result<HashMap<PartitionKey, FoundLog>> {
+        let mut all = HashMap::new();
+        for dir in self.dirs.online() {
+            let known = match self.known_logs_in(dir, image) {
+                Ok(known) => known,
+                Err(error) if self.dirs.all().len() > 1 && !is_out_of_files(&error) => {
+                    dir.health.fail(&format!("{error:#}"));
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            for (key, known) in known {
+                let found = (dir.clone(), known);
+                let Some(other) = all.insert(key.clone(), found.clone()) else { continue };
+                let chosen = self.choose(image, &key, [other, found])?;
+                all.insert(key, chosen);
+            }
+        }
+        for dir in self.dirs.online() {
+            self.adopt_futures(image, dir, &mut all)?;
+        }
+        all.values().for_each(|(dir, _)| dir.takes_log());
+        Ok(all)
+    }
+
+    /// A copy becomes the log if the metadata names its directory and no directory can have the log.
+    fn adopt_futures(
+        &self,
+        image: &MetadataImage,
+        dir: &Arc<LogDir>,
+        all: &mut HashMap<PartitionKey, FoundLog>,
+    ) -> anyhow::Result<()> {
+        for (key, folder) in dir.take_futures() {
+            let partition = image.partition(&key.topic, key.index);
+            let assigned = partition.and_then(|partition| partition.directory(self.node_id));
+            // The report of an offline replica has replaced the directory in the metadata.
+            let may_be_named = assigned.is_some_and(|it| [dir.id, CLOSED, INCOMPLETE].contains(&it));
+            let topic_id = image.topic(&key.topic).map(|topic| topic.id);
+            if all.contains_key(&key)
+                || !may_be_named
+                || dir::read_topic_id(&*self.disk, &folder)? != topic_id
+            {
+                dir.found_future(key, folder);
+                continue;
+            }
+            if let (Some(topic_id), Some(failed)) =
+                (topic_id, self.dirs.all().iter().find(|dir| !dir.is_online()))
+            {
+                // The log may come back with its directory, and it can have more records than the copy.
+                dir.has_stale_copy.store(true, Ordering::Relaxed);
+                self.await_directory(topic_id, key, failed);
+                continue;
+            }
+            let target = dir.folder.join(key.to_string());
+            tracing::warn!(log = %key, folder = %target.display(), "a copy takes the place of its log, which is gone");
+            // The log can have had later records, so the copy counts as incomplete whatever its end.
+            dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
+            dir.write_checkpoints(&*self.disk, &File::ALL)?;
+            self.disk.rename(&folder, &target).with_context(|| format!("rename {}", folder.display()))?;
+            let has_kept_writes = dir.has_kept_writes(self.was_recovered(image, &key));
+            all.insert(key, (dir.clone(), Recovery { has_kept_writes, ..Recovery::default() }));
+        }
+        Ok(())
+    }
+
+    /// One of two logs of a partition: the only one of its topic, or the one where its record says it is. The other one is
+    /// set aside.
+    fn choose(
+        &self,
+        image: &MetadataImage,
+        key: &PartitionKey,
+        found: [FoundLog; 2],
+    ) -> anyhow::Result<FoundLog> {
+        let topic_id = image.topic(&key.topic).map(|topic| topic.id);
+        let is_of_other_topic = |(dir, _): &FoundLog| {
+            let stored = dir::read_topic_id(&*self.disk, &dir.folder.join(key.to_string()));
+            stored.map(|stored| stored.is_some() && stored != topic_id)
+        };
+        let partition = image.partition(&key.topic, key.index);
+        let assigned = partition.and_then(|partition| partition.directory(self.node_id));
+        let are_of_other_topics = [is_of_other_topic(&found[0])?, is_of_other_topic(&found[1])?];
+        let place = match are_of_other_topics {
+            [_, true] => Some(0),
+            [true, false] => Some(1),
+            [false, false] => found.iter().position(|(dir, _)| Some(dir.id) == assigned),
+        };
+        let folders = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
+        let place = place.with_context(|| format!("the log of {key} is in {}, remove one", folders()))?;
+        let other = &found[1 - place].0;
+        let folder = other.folder.join(key.to_string());
+        if are_of_other_topics[1 - place] {
+            self.set_aside_unless_full(other, key, &folder)?;
+        } else {
+            // A later start may not be able to tell the two apart.
+            self.set_aside(other, key, &folder)?;
+        }
+        Ok(found[place].clone())
+    }
+
+    fn known_logs_in(
+        &self,
+        dir: &LogDir,
+        image: &MetadataImage,
+    ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
+        let (disk, folder) = (&*self.disk, &dir.folder);
+        let mut checkpoints = Checkpoints::read(disk, folder)?;
+        let sizes = dir::read_log_sizes(disk, folder)?;
+        let found = self.sort_folders(dir, image)?;
+        let has_high_watermarks = !checkpoints.was_absent(File::HighWatermarks);
+        dir.remember(has_high_watermarks.then(|| checkpoints.offsets(File::HighWatermarks)).as_ref(), &found);
+        let recovery = |key: PartitionKey| {
+            // Opening the log repeats a failed read, and handles its error.
+            let stored_id = dir::read_topic_id(disk, &folder.join(key.to_string())).ok().flatten();
+            let has_topic_id = stored_id == image.topic(&key.topic).map(|topic| topic.id);
+            if stored_id.is_some() && !has_topic_id {
+                checkpoints.remove(&key);
+            }
+            let recovery = Recovery {
+                is_clean: dir.closed_all_logs,
+                size_bytes: sizes.get(&key).copied(),
+                has_topic_id,
+                checks_whole_log: false,
+                rebuilds_aborted_index: self.rebuilds_aborted_indexes,
+                has_kept_writes: dir.has_kept_writes(self.was_recovered(image, &key)),
+            };
+            (key, recovery)
+        };
+        let found = found.into_iter().map(recovery).collect();
+        *dir.checkpoints() = checkpoints;
+        Ok(found)
+    }
+
+    /// Tells apart the folders of the directory: logs of the image stay and are returned, half-deleted ones are removed,
+    /// others are set aside.
+    fn sort_folders(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<Vec<PartitionKey>> {
+        let mut known = Vec::new();
+        let mut deleted = Vec::new();
+        let entries =
+            self.disk.list(&dir.folder).with_context(|| format!("list {}", dir.folder.display()))?;
+        for entry in entries {
+            if !entry.is_dir {
+                // A file in the place of a log: the log cannot be opened, and may come back.
+                let key = PartitionKey::of_folder(&entry.name);
+                known.extend(key.filter(|key| self.is_replica(image, key)));
+                continue;
+            }
+            let folder = dir.folder.join(&entry.name);
+            if entry.name.ends_with(DELETED_SUFFIX) {
+                deleted.push(folder);
+                continue;
+            }
+            if let Some(key) = log_of_future(&entry.name).and_then(PartitionKey::of_folder) {
+                dir.found_future(key, folder);
+                continue;
+            }
+            match PartitionKey::of_folder(&entry.name) {
+                Some(key) if key.topic == METADATA_TOPIC => {}
+                Some(key) if self.is_replica(image, &key) => known.push(key),
+                Some(key) => self.set_aside_unless_full(dir, &key, &folder)?,
+                None => {}
+            }
+        }
+        deleted.into_iter().for_each(|folder| self.condemned.add(folder, 0));
+        Ok(known)
+    }
+
+    fn is_replica(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
+        let partition = image.partition(&key.topic, key.index);
+        partition.is_some_and(|partition| partition.replicas.contains(&self.node_id))
+    }
+
+    /// With eligible leader replicas, a power loss takes a replica out of them and the ISR until it is recovered.
+    fn was_recovered(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
+        image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
+            && image.partition(&key.topic, key.index).is_some_and(|it| is_electable(self.node_id, it))
+    }
+
+    /// A full directory must open. The next start, or a new log of this name there, repeats the rename.
+    fn set_aside_unless_full(
+        &self,
+        dir: &LogDir,
+        key: &PartitionKey,
+        folder: &Path,
+    ) -> Result<(), StorageError> {
+        match self.set_aside(dir, key, folder) {
+            Err(error) if error.is_full() => Ok(()),
+            renamed => renamed,
+        }
+    }
+
+    /// Kafka deletes such logs; here an operator's mistake with volumes must not cost data.
+    pub(super) fn set_aside(
+        &self,
+        dir: &LogDir,
+        key: &PartitionKey,
+        folder: &Path,
+    ) -> Result<(), StorageError> {
+        let target = dir.folder.join(format!("{key}.{}{STRAY_SUFFIX}", Uuid::new_v4().simple()));
+        tracing::warn!(log = %key, folder = %target.display(), "set aside a log that the metadata does not know");
+        let failed = |source| StorageError::Io { action: "rename", path: folder.to_owned(), source };
+        self.disk.rename(folder, &target).map_err(failed)
+    }
+}

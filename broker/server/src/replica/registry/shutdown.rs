@@ -1,0 +1,60 @@
+//! The clean shutdown: closes every log at once, syncs each disk once, and marks the directories.
+//!
+//! If a log is offline or cannot be closed, the directory gets a marker of Milena's own. The broker then still registers as
+//! after a clean shutdown, but any version of Milena or Kafka recovers the logs from their recovery points.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::Context as _;
+use milena_storage::{CleanShutdown, dir};
+
+use super::Partitions;
+use super::checkpoints::File;
+use crate::runtime::task::{self, in_parallel};
+
+impl Partitions {
+    /// Makes every log durable and marks the directories clean. `broker_epoch` is the one of this run.
+    pub(crate) async fn close(&self, broker_epoch: i64) -> anyhow::Result<()> {
+        let partitions = self.clone();
+        task::spawn_blocking(move || partitions.close_blocking(broker_epoch)).await.context("close logs")?
+    }
+
+    pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
+        let disk = &*self.0.disk;
+        if !self.0.is_recovered.load(Ordering::Acquire) {
+            // The directories are as the run before left them.
+            let mut marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.last_end?)));
+            return Ok(
+                marked.try_for_each(|(dir, end)| end.write_as(disk, &dir.folder, dir.closed_all_logs))?
+            );
+        }
+        let _changes = self.0.lock_changes();
+        let results = in_parallel(self.all(), self.0.threads(), |partition| {
+            if partition.close_future().is_err() {
+                self.0.cancel_move(&partition);
+            }
+            (partition.close().is_ok(), partition)
+        });
+        for dir in self.dirs().iter().filter(|dir| !dir.is_online()) {
+            tracing::warn!(folder = %dir.folder.display(), "logs of a failed directory are left as they are");
+        }
+        for dir in self.0.dirs.online() {
+            // One sync of the disk replaces several of every log.
+            disk.sync_all(&dir.folder)
+                .with_context(|| format!("sync the disk of {}", dir.folder.display()))?;
+        }
+        let (closed, failed): (Vec<_>, Vec<_>) = results.iter().partition(|(is_closed, _)| *is_closed);
+        closed.iter().for_each(|(_, partition)| partition.closed());
+        self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)?;
+        for dir in self.0.dirs.online() {
+            let here = closed.iter().filter(|(_, partition)| partition.is_in(dir));
+            dir::write_log_sizes(disk, &dir.folder, here.map(|(_, it)| (it.key.clone(), it.size_bytes())))?;
+            let has_unclosed_log = dir.has_stale_copy.load(Ordering::Relaxed)
+                || failed.iter().any(|(_, partition)| partition.is_in(dir))
+                || self.0.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir));
+            CleanShutdown { broker_epoch }.write_as(disk, &dir.folder, !has_unclosed_log)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,272 @@
+//! Several log directories over a disk in memory: where logs go, what each directory keeps, and what is left when one
+//! fails.
+
+use milena_core::metadata::directory::UNASSIGNED;
+use milena_protocol::messages::metadata_records::PartitionChangeRecord;
+use milena_storage::dir;
+
+use super::*;
+
+pub(super) const IDS: [Uuid; 2] = [Uuid::from_u128(1_000), Uuid::from_u128(2_000)];
+pub(super) const FOLDERS: [&str; 2] = ["/memory/data", "/memory/b"];
+
+/// A topic whose partitions are where `directories` says.
+pub(super) fn mk_image(directories: &[Uuid]) -> MetadataImage {
+    let topic_id = Uuid::from_u128(1 << 64 | 1);
+    let mut image = MetadataImage::default();
+    image.replay(Offset(0), &TopicRecord { name: TOPIC.into(), topic_id }.into()).unwrap();
+    for (partition_id, directory) in (0..).zip(directories) {
+        let partition = PartitionRecord {
+            topic_id,
+            partition_id,
+            replicas: vec![1],
+            isr: vec![1],
+            leader: 1,
+            leader_epoch: 0,
+            directories: vec![*directory],
+            ..PartitionRecord::default()
+        };
+        image.replay(Offset(i64::from(partition_id) + 1), &partition.into()).unwrap();
+    }
+    image
+}
+
+pub(super) async fn open(disk: &MemDisk, image: &MetadataImage, settings: &[&str]) -> Partitions {
+    try_open(disk, image, settings).await.unwrap()
+}
+
+pub(super) async fn try_open(
+    disk: &MemDisk,
+    image: &MetadataImage,
+    settings: &[&str],
+) -> anyhow::Result<Partitions> {
+    try_open_with(disk, image, settings, IDS.map(Some)).await
+}
+
+/// A directory without an id has failed.
+pub(super) async fn try_open_with(
+    disk: &MemDisk,
+    image: &MetadataImage,
+    settings: &[&str],
+    ids: [Option<Uuid>; 2],
+) -> anyhow::Result<Partitions> {
+    let partitions = unrecovered(disk, image, settings, ids)?;
+    partitions.recover(image).await?;
+    Ok(partitions)
+}
+
+pub(super) fn unrecovered(
+    disk: &MemDisk,
+    image: &MetadataImage,
+    settings: &[&str],
+    ids: [Option<Uuid>; 2],
+) -> anyhow::Result<Partitions> {
+    let settings: Vec<String> = settings.iter().map(|entry| (*entry).to_owned()).collect();
+    let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
+    config.log_dirs = FOLDERS.map(Into::into).to_vec();
+    config.metadata_dir = FOLDERS[0].into();
+    let live = LiveProperties::new(&config, image);
+    let directory = |(folder, id): (&str, Option<Uuid>)| Directory { folder: folder.into(), id };
+    let directories: Vec<_> = FOLDERS.into_iter().zip(ids).map(directory).collect();
+    directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.folder))?;
+    let disk = Arc::new(disk.clone());
+    Partitions::open(&config, &directories, disk, live, StorageMetrics::default())
+}
+
+pub(super) fn of(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, ErrorCode> {
+    partitions.of(TOPIC, PartitionIndex(index))
+}
+
+/// The id of the directory of each of the first `count` partitions.
+fn places(partitions: &Partitions, count: i32) -> Vec<Uuid> {
+    (0..count).map(|index| of(partitions, index).unwrap().dir().id).collect()
+}
+
+pub(super) fn names(disk: &MemDisk, folder: &str) -> Vec<String> {
+    let entries = disk.list(Path::new(folder)).unwrap();
+    entries.into_iter().map(|entry| entry.name).filter(|name| name.starts_with(TOPIC)).collect()
+}
+
+#[tokio::test]
+async fn logs_are_spread_told_and_found_again_with_their_offsets() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[UNASSIGNED; 4]));
+    let partitions = open(&disk, &MetadataImage::default(), &[]).await;
+    partitions.apply(&image);
+    let placed = places(&partitions, 4);
+    assert_eq!(placed.iter().filter(|id| **id == IDS[0]).count(), 2, "{placed:?}");
+    assert_eq!(partitions.assignments().waiting().len(), 4);
+    for index in 0..4 {
+        produce(&of(&partitions, index).unwrap(), crate::replica::partition::now());
+    }
+    partitions.close(7).await.unwrap();
+    for folder in FOLDERS {
+        let (points, here) = (
+            dir::read_recovery_points(&disk, Path::new(folder)).unwrap().unwrap_or_default(),
+            names(&disk, folder),
+        );
+        assert_eq!(points.keys().map(ToString::to_string).collect::<Vec<_>>(), here);
+    }
+    // The controller has not been told, which changes nothing.
+    let again = open(&disk, &image, &[]).await;
+    assert_eq!(places(&again, 4), placed);
+    let run = Run { broker_epoch: 7, registers_as: None };
+    assert_eq!(again.last_run(), Some(run));
+    assert_eq!(of(&again, 3).unwrap().log_end_offset(), Offset(1));
+    let crashed = open(&disk.crash(Survival::All), &mk_image(&placed), &[]).await;
+    assert_eq!((places(&crashed, 4), crashed.last_run()), (placed, Some(run)));
+    assert_eq!(crashed.assignments().waiting().len(), 0);
+}
+
+/// A process is killed after each write of a mark: what it wrote before is all there.
+#[tokio::test]
+async fn a_run_is_known_whenever_its_process_is_killed() {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    let open = async |disk: &MemDisk| open(disk, &image, &[]).await;
+    open(&disk).await.close(7).await.unwrap();
+    let run = |broker_epoch, registers_as| Run { broker_epoch, registers_as };
+    let ended = run(7, None);
+    assert_eq!(open(&disk).await.last_run(), Some(ended), "in order");
+    assert_eq!(open(&disk).await.last_run(), Some(ended), "killed before it registers");
+    let (registers, registered) = (run(7, Some(Uuid::from_u128(5))), run(12, None));
+    for (marks, known) in [
+        ([registers, ended], registers),
+        ([registers, registers], registers),
+        ([registered, registers], registers),
+        ([registers, registered], registers),
+        ([registered, registered], registered),
+    ] {
+        for (mark, folder) in marks.iter().zip(FOLDERS) {
+            mark.write(&disk, Path::new(folder)).unwrap();
+        }
+        assert_eq!(open(&disk).await.last_run(), Some(known), "{marks:?}");
+    }
+    let stale = [run(3, None), registers];
+    for (mark, folder) in stale.iter().zip(FOLDERS) {
+        mark.write(&disk, Path::new(folder)).unwrap();
+    }
+    assert_eq!(open(&disk).await.last_run(), None, "one of the directories was not there in the last run");
+    assert_eq!(open(&disk.crash(Survival::None)).await.last_run(), None, "the machine has ended");
+}
+
+#[tokio::test]
+async fn a_mark_that_comes_late_does_not_replace_a_newer_one() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(&IDS), &[]).await;
+    let run = |broker_epoch| Run { broker_epoch, registers_as: None };
+    for epoch in [7, 12, 7] {
+        partitions.mark_run(run(epoch)).await;
+    }
+    assert!(FOLDERS.iter().all(|folder| Run::read(&disk, Path::new(folder)) == Some(run(12))));
+}
+
+#[tokio::test]
+async fn a_rejected_mark_is_written_when_the_disk_has_space_again() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(&IDS), &[]).await;
+    let marks = || FOLDERS.map(|folder| Run::read(&disk, Path::new(folder)));
+    partitions.mark_run(Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
+    disk.refuse(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    let registered = Run { broker_epoch: 12, registers_as: None };
+    partitions.mark_run(registered).await;
+    assert_eq!(marks(), [None; 2]);
+    disk.refuse(Call::Write, None);
+    partitions.report_failures();
+    assert_eq!(marks(), [Some(registered); 2]);
+}
+
+#[tokio::test]
+async fn a_full_directory_opens_although_an_unknown_log_cannot_be_renamed() {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    open(&disk, &image, &[]).await.close(7).await.unwrap();
+    disk.create_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-9"))).unwrap();
+    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    let partitions = open(&disk, &image, &[]).await;
+    assert!(partitions.dirs()[1].is_online() && of(&partitions, 1).is_ok());
+    disk.refuse(Call::Rename, None);
+    open(&disk, &image, &[]).await;
+    assert!(names(&disk, FOLDERS[1]).iter().any(|name| name.ends_with("-stray")));
+}
+
+#[tokio::test]
+async fn a_failed_directory_takes_its_logs_along_and_no_others() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0], IDS[1], UNASSIGNED]));
+    let partitions = open(&disk, &image, &[]).await;
+    let lost = of(&partitions, 1).unwrap();
+    let appended = produce(&lost, crate::replica::partition::now());
+    partitions.dirs()[1].health.fail("it does");
+    partitions.give_up(&partitions.dirs()[1].clone());
+    assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
+    assert!(lost.progress().has_failed && !lost.progress().is_leader, "{appended}");
+    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
+    // What it had, or may have had, is not made again; what is new goes elsewhere.
+    let more = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[1], UNASSIGNED]);
+    partitions.apply(&more);
+    assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
+    assert_eq!(of(&partitions, 3).err(), Some(ErrorCode::KafkaStorageError));
+    assert_eq!(of(&partitions, 4).unwrap().dir().id, IDS[0]);
+    partitions.close(7).await.unwrap();
+    let mut names = names(&disk, FOLDERS[1]);
+    names.sort();
+    assert!(names.contains(&format!("{TOPIC}-1")), "{names:?}");
+    let again = open(&disk, &more, &[]).await;
+    assert_eq!(again.last_run(), None, "one of the directories did not end in order");
+    assert_eq!(of(&again, 1).unwrap().log_end_offset(), Offset(1));
+}
+
+#[tokio::test]
+async fn of_two_logs_of_a_partition_the_one_that_the_record_names_counts() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    let partitions = open(&disk, &image, &[]).await;
+    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
+    disk.create_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-0"))).unwrap();
+    assert!(try_open(&disk, &mk_image(&[UNASSIGNED]), &[]).await.is_err(), "nobody knows which");
+    let again = open(&disk, &image, &[]).await;
+    assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
+    assert!(names(&disk, FOLDERS[1]).iter().all(|name| name.ends_with("-stray")));
+}
+
+#[tokio::test]
+async fn of_two_logs_of_a_partition_one_of_another_topic_never_counts() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    produce(&of(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
+    let other = Path::new(FOLDERS[1]).join(format!("{TOPIC}-0"));
+    disk.create_dir_all(&other).unwrap();
+    dir::write_topic_id(&disk, &other, milena_protocol::TopicId(Uuid::from_u128(77))).unwrap();
+    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    let again = open(&disk, &mk_image(&[UNASSIGNED]), &[]).await;
+    assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
+}
+
+#[tokio::test]
+async fn a_cordoned_directory_gets_no_new_logs() {
+    let cordoned = format!("cordoned.log.dirs={}", FOLDERS[0]);
+    let partitions = open(&MemDisk::new(), &mk_image(&[UNASSIGNED; 3]), &[&cordoned]).await;
+    assert_eq!(places(&partitions, 3), [IDS[1]; 3]);
+    assert_eq!(partitions.cordoned(), [IDS[0]]);
+    let all = open(&MemDisk::new(), &mk_image(&[UNASSIGNED; 2]), &["cordoned.log.dirs=*"]).await;
+    assert_eq!(places(&all, 2).len(), 2, "a replica that came before all are");
+}
+
+#[tokio::test]
+async fn topic_keeps_what_it_counted_when_a_partition_leaves() {
+    let (disk, both) = (MemDisk::new(), mk_image(&[IDS[0]; 2]));
+    let partitions = open(&disk, &both, &[]).await;
+    let traffic = of(&partitions, 0).unwrap().traffic.clone();
+    let leaves = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: of(&partitions, 0).unwrap().topic_id.0,
+        replicas: Some(vec![2]),
+        isr: Some(vec![2]),
+        leader: 2,
+        directories: Some(vec![UNASSIGNED]),
+        ..PartitionChangeRecord::default()
+    };
+    let mut one = both.clone();
+    one.replay(Offset(9), &leaves.into()).unwrap();
+    partitions.apply(&one);
+    assert!(of(&partitions, 0).is_err());
+    assert!(Arc::ptr_eq(&traffic, &of(&partitions, 1).unwrap().traffic));
+    partitions.apply(&MetadataImage::default());
+    partitions.apply(&both);
+    assert!(!Arc::ptr_eq(&traffic, &of(&partitions, 0).unwrap().traffic), "another topic of the name");
+}

@@ -1,0 +1,136 @@
+//! Logs that are gone at the start: which of them are reported, and when a new one takes their place.
+
+use milena_core::metadata::directory::{LOST, UNASSIGNED};
+use milena_protocol::messages::metadata_records::PartitionChangeRecord;
+use milena_storage::Run;
+use milena_storage::disk::Survival;
+
+use super::dirs::{FOLDERS, IDS, mk_image, names, of, open};
+use super::*;
+
+pub(super) const NOBODY: i32 = -1;
+
+/// The partition `index` with this leader, on brokers 1 and 2; the replica of 1 is in `directory`.
+pub(super) fn led(image: &MetadataImage, index: i32, leader: i32, directory: Uuid) -> MetadataImage {
+    let mut image = image.clone();
+    let change = PartitionChangeRecord {
+        partition_id: index,
+        topic_id: image.topics().next().unwrap().id.0,
+        replicas: Some(vec![1, 2]),
+        isr: Some(if leader == NOBODY { vec![1] } else { vec![leader] }),
+        directories: Some(vec![directory, Uuid::from_u128(9_000)]),
+        leader,
+        ..PartitionChangeRecord::default()
+    };
+    image.replay(image.next_offset(), &change.into()).unwrap();
+    image
+}
+
+/// A disk on which this broker has written to one partition in each directory, and the image of the next start.
+pub(super) async fn mk_written() -> (MemDisk, MetadataImage) {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    let partitions = open(&disk, &image, &[]).await;
+    (0..2).for_each(|index| {
+        produce(&of(&partitions, index).unwrap(), crate::replica::partition::now());
+    });
+    partitions.close(7).await.unwrap();
+    let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);
+    (disk, image)
+}
+
+pub(super) fn reported(partitions: &Partitions) -> Vec<(i32, Uuid)> {
+    partitions.assignments().waiting().iter().map(|((_, index), id)| (index.0, *id)).collect()
+}
+
+#[tokio::test]
+async fn log_that_was_removed_is_reported_and_made_again_once_another_replica_leads() {
+    let (disk, image) = mk_written().await;
+    disk.remove_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-1"))).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    assert_eq!(reported(&partitions), [(1, LOST)]);
+    assert_eq!(of(&partitions, 0).unwrap().log_end_offset(), Offset(1));
+    assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
+    let known = led(&image, 1, NOBODY, LOST);
+    partitions.apply(&known);
+    assert!(names(&disk, FOLDERS[1]).is_empty(), "a new log would pass for one that may lead");
+    partitions.apply(&led(&known, 1, 2, LOST));
+    assert_eq!(of(&partitions, 1).unwrap().log_end_offset(), Offset(0));
+}
+
+#[tokio::test]
+async fn start_does_not_wait_for_the_loss_report_of_a_log_that_was_created_again() {
+    let (disk, image) = mk_written().await;
+    disk.remove_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-1"))).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    let key = (image.topics().next().unwrap().id, PartitionIndex(1));
+    assert!(!partitions.0.is_known(&image, &key));
+    let elected = led(&image, 1, 2, IDS[1]);
+    partitions.apply(&elected);
+    assert!(partitions.0.is_known(&elected, &key));
+}
+
+#[tokio::test]
+async fn emptied_directory_has_lost_all_of_its_logs() {
+    let (disk, image) = mk_written().await;
+    disk.remove_dir_all(Path::new(FOLDERS[1])).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    assert_eq!(reported(&partitions), [(1, LOST)]);
+    let again = open(&disk, &led(&image, 1, NOBODY, LOST), &[]).await;
+    assert_eq!(of(&again, 1).err(), Some(ErrorCode::KafkaStorageError), "it is still lost");
+    // A person accepts the loss.
+    again.apply(&led(&image, 1, 1, UNASSIGNED));
+    assert_eq!(produce(&of(&again, 1).unwrap(), crate::replica::partition::now()), Offset(0));
+}
+
+#[tokio::test]
+async fn log_of_a_directory_that_is_missing_waits_for_it_while_nobody_leads() {
+    let (disk, image) = mk_written().await;
+    let elsewhere = Uuid::from_u128(3_000);
+    let gone = led(&image, 0, NOBODY, elsewhere);
+    disk.remove_dir_all(&Path::new(FOLDERS[0]).join(format!("{TOPIC}-0"))).unwrap();
+    let partitions = open(&disk, &gone, &[]).await;
+    assert_eq!(reported(&partitions), [], "the controller sees it by the registration");
+    assert_eq!(of(&partitions, 0).err(), Some(ErrorCode::KafkaStorageError));
+    partitions.apply(&led(&gone, 0, 2, elsewhere));
+    assert_eq!(of(&partitions, 0).unwrap().log_end_offset(), Offset(0));
+    assert_eq!(reported(&partitions).len(), 1, "the controller learns where it is");
+}
+
+#[tokio::test]
+async fn log_that_was_never_made_is_not_lost() {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    drop(open(&disk, &MetadataImage::default(), &[]).await);
+    let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);
+    let partitions = open(&disk, &image, &[]).await;
+    assert_eq!(reported(&partitions), []);
+    assert!((0..2).all(|index| of(&partitions, index).is_ok()));
+}
+
+#[tokio::test]
+async fn log_that_was_made_a_moment_ago_is_lost_unless_the_machine_has_ended_since() {
+    for (survival, expected) in [(Survival::All, vec![(1, LOST)]), (Survival::None, vec![])] {
+        let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+        drop(open(&disk, &image, &[]).await);
+        for folder in FOLDERS {
+            Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(folder)).unwrap();
+        }
+        disk.remove_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-1"))).unwrap();
+        let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);
+        let partitions = open(&disk.crash(survival), &image, &[]).await;
+        assert_eq!(reported(&partitions), expected, "{survival:?}");
+    }
+}
+
+#[tokio::test]
+async fn log_whose_line_was_torn_by_a_loss_of_power_is_listed_again() {
+    let (disk, image, second) = (MemDisk::new(), mk_image(&IDS), Path::new(FOLDERS[1]));
+    drop(open(&disk, &image, &[]).await);
+    disk.open(&second.join(".milena_made"), milena_storage::Open::Create).unwrap().set_len(9).unwrap();
+    drop(open(&disk, &image, &[]).await);
+    for folder in FOLDERS {
+        Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(folder)).unwrap();
+    }
+    disk.remove_dir_all(&second.join(format!("{TOPIC}-1"))).unwrap();
+    let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);
+    assert_eq!(reported(&open(&disk, &image, &[]).await), [(1, LOST)]);
+}

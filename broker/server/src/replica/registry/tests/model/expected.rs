@@ -1,0 +1,181 @@
+//! The model: the batches of the log in a list, and the offsets and records that readers must get.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use milena_protocol::messages::control_records::EndTxnMarker;
+use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch};
+use milena_protocol::{LeaderEpoch, Message as _, Offset, ProducerEpoch, ProducerId, Timestamp};
+
+use super::steps::{Kind, NewBatch, PRODUCERS};
+
+/// The timestamp of records that are older than `retention.ms`.
+pub(super) const OLD: Timestamp = Timestamp(1_000);
+
+#[derive(Debug, Clone)]
+pub(super) struct Batch {
+    pub(super) kind: Kind,
+    pub(super) base: i64,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) bytes: RecordBatch,
+    /// Empty for a marker.
+    pub(super) records: Vec<Record>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Record {
+    pub(super) key: u8,
+    /// Unique in a case. `None` is a tombstone.
+    pub(super) value: Option<u32>,
+    /// A cleaning was entitled to remove the record.
+    pub(super) may_be_gone: bool,
+}
+
+/// The outcome of the transaction of a batch. A batch outside of transactions is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Open,
+    Committed,
+    Aborted,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Expected {
+    /// Deleted batches stay in the list.
+    pub(super) batches: Vec<Batch>,
+    /// An acknowledged DeleteRecords removed the records below.
+    pub(super) start_min: i64,
+    /// Retention and DeleteRecords were entitled to remove the records below.
+    pub(super) start_max: i64,
+    /// The records below survive a power loss.
+    pub(super) durable_end: i64,
+    /// The high watermark at the last cleaning. No leader truncates below it.
+    pub(super) cleaned_end: i64,
+    /// A marker that a cleaning relied on was lost, so its transaction is open again.
+    pub(super) has_lost_cleaned_marker: bool,
+    /// The producer state may have been rebuilt from the remaining batches alone.
+    pub(super) has_rebuilt_producers: bool,
+    pub(super) next_value: u32,
+}
+
+impl Batch {
+    pub(super) fn end(&self) -> i64 {
+        self.bytes.header().next_offset().0
+    }
+}
+
+impl Expected {
+    pub(super) fn end(&self) -> i64 {
+        self.batches.last().map_or(0, Batch::end)
+    }
+
+    /// Adds a batch after a gap of offsets.
+    pub(super) fn push(&mut self, new: &NewBatch, gap: i64, epoch: LeaderEpoch) -> Batch {
+        let (base, timestamp) =
+            (self.end() + gap, if new.is_old { OLD } else { crate::replica::partition::now() });
+        let builder = BatchBuilder::default().base_offset(Offset(base)).leader_epoch(epoch);
+        let sequence = self.batches.iter().filter(|it| it.kind == new.kind).map(|it| it.records.len());
+        let sequence = i32::try_from(sequence.sum::<usize>()).unwrap();
+        let id = |producer: u8| ProducerId(producer.into());
+        let mut builder = match new.kind {
+            Kind::Plain => builder,
+            Kind::Idempotent(producer) => {
+                builder.producer(id(PRODUCERS + producer), ProducerEpoch(0), sequence)
+            }
+            Kind::Transactional(producer) => {
+                builder.producer(id(producer), ProducerEpoch(0), sequence).transactional()
+            }
+            Kind::Marker { producer, .. } => {
+                builder.producer(id(producer), ProducerEpoch(0), -1).transactional()
+            }
+        };
+        let mut records = Vec::new();
+        if let Kind::Marker { commits, .. } = new.kind {
+            let kind = if commits { ControlRecordType::Commit } else { ControlRecordType::Abort };
+            builder.push_control(
+                kind,
+                timestamp,
+                &EndTxnMarker { coordinator_epoch: 0 }.to_versioned_bytes(0),
+            );
+        } else {
+            for (key, is_tombstone) in new.records.iter().copied() {
+                self.next_value += 1;
+                let value = (!is_tombstone).then_some(self.next_value);
+                let bytes = value.map(u32::to_be_bytes);
+                let (key_bytes, value_bytes) = (Some(&[key][..]), bytes.as_ref().map(|it| &it[..]));
+                builder.push(NewRecord { timestamp, key: key_bytes, value: value_bytes, headers: &[] });
+                records.push(Record { key, value, may_be_gone: false });
+            }
+        }
+        let batch = Batch { kind: new.kind, base, epoch, bytes: builder.build(), records };
+        self.batches.push(batch.clone());
+        batch
+    }
+
+    /// Takes over the end of the log after an operation that may have been done in part.
+    pub(super) fn end_at(&mut self, end: i64, allowed: RangeInclusive<i64>) {
+        assert!(allowed.contains(&end), "the log ends at {end}, not in {allowed:?}");
+        self.has_rebuilt_producers |= end < self.end();
+        let mut lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
+        self.has_lost_cleaned_marker |= lost.any(|batch| matches!(batch.kind, Kind::Marker { .. }));
+        self.batches.retain(|batch| batch.end() <= end);
+        assert_eq!(self.end(), end, "the log ends after a batch");
+        for offset in [&mut self.start_min, &mut self.start_max, &mut self.durable_end, &mut self.cleaned_end]
+        {
+            *offset = end.min(*offset);
+        }
+    }
+
+    /// The outcome of the batch at `index`, by the markers below the high watermark.
+    pub(super) fn outcome(&self, index: usize, high_watermark: i64) -> Outcome {
+        let Kind::Transactional(writer) = self.batches[index].kind else { return Outcome::Committed };
+        let later = self.batches[index..].iter().take_while(|batch| batch.end() <= high_watermark);
+        let mut outcomes = later.filter_map(|batch| match batch.kind {
+            Kind::Marker { producer, commits: true } if producer == writer => Some(Outcome::Committed),
+            Kind::Marker { producer, commits: false } if producer == writer => Some(Outcome::Aborted),
+            _ => None,
+        });
+        outcomes.next().unwrap_or(Outcome::Open)
+    }
+
+    /// The first offset of an open transaction among the batches that end after `start`, or the high watermark.
+    pub(super) fn stable_end(&self, start: i64, high_watermark: i64) -> i64 {
+        let is_open = |index: &usize| {
+            self.batches[*index].end() > start && self.outcome(*index, high_watermark) == Outcome::Open
+        };
+        let first = (0..self.batches.len()).find(is_open).map(|index| self.batches[index].base);
+        first.unwrap_or(high_watermark).min(high_watermark)
+    }
+
+    /// Marks the records that a cleaning may remove now.
+    pub(super) fn allow_cleaning(&mut self, start: i64, high_watermark: i64, drops_tombstones: bool) {
+        self.cleaned_end = self.cleaned_end.max(high_watermark);
+        let stable_end = self.stable_end(start, high_watermark);
+        let mut has_later_value = BTreeMap::new();
+        for index in (0..self.batches.len()).rev() {
+            let outcome = self.outcome(index, high_watermark);
+            let batch = &mut self.batches[index];
+            if batch.end() > stable_end {
+                continue;
+            }
+            for record in batch.records.iter_mut().rev() {
+                record.may_be_gone |= outcome == Outcome::Aborted
+                    || has_later_value.insert(record.key, ()).is_some()
+                    || record.value.is_none() && drops_tombstones;
+            }
+        }
+    }
+
+    /// Every record in `range` with its offset and the outcome of its transaction.
+    pub(super) fn records(
+        &self,
+        range: std::ops::Range<i64>,
+        high_watermark: i64,
+    ) -> impl Iterator<Item = (i64, Record, Outcome)> {
+        let all = self.batches.iter().enumerate().flat_map(move |(index, batch)| {
+            let outcome = self.outcome(index, high_watermark);
+            (batch.base..).zip(&batch.records).map(move |(offset, record)| (offset, *record, outcome))
+        });
+        all.filter(move |(offset, ..)| range.contains(offset))
+    }
+}

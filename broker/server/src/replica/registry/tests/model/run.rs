@@ -1,0 +1,303 @@
+//! Runs the steps of a case on the replica and on the model, and compares the two after each step.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use milena_core::metadata::directory::{INCOMPLETE, is_reserved};
+use milena_protocol::NodeId;
+use milena_storage::{Disk as _, Open, Survival, dir};
+use rustix::io::Errno;
+
+use super::disk::{Call, Layer, with_hook};
+use super::expected::Expected;
+use super::node::{Node, OTHER, THIS};
+use super::read::consume;
+use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
+use crate::replica::partition::{Isolation, Partition};
+
+mod operations;
+
+/// Turns of the periodic work within which a replica on a healthy disk must serve again.
+const TURNS_MAX: usize = 40;
+
+/// Clones share the state, so that a hook can run an operation inside another one.
+#[derive(Clone)]
+pub(super) struct Run(Rc<State>);
+
+pub(super) struct State {
+    topic: Topic,
+    node: RefCell<Node>,
+    expected: RefCell<Expected>,
+    /// The log directory of the replica before the present step.
+    log_dir: RefCell<PathBuf>,
+    /// The step may leave any log end from here up to the end of the model.
+    end_min: Cell<Option<i64>>,
+    /// Retention has deleted the records below. Only a power loss can bring them back.
+    retained_start: Cell<i64>,
+    /// The high watermark in the checkpoint before a start.
+    stored_high_watermark: Cell<i64>,
+    /// A disk call of the present step has failed.
+    has_failed: Cell<bool>,
+    /// The disturbances that took place.
+    disturbances: Cell<usize>,
+}
+
+impl std::ops::Deref for Run {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.0
+    }
+}
+
+impl Run {
+    pub(super) fn new(topic: Topic) -> Self {
+        Self(Rc::new(State {
+            topic,
+            node: RefCell::new(Node::new(topic)),
+            expected: RefCell::default(),
+            log_dir: RefCell::default(),
+            end_min: Cell::default(),
+            retained_start: Cell::default(),
+            stored_high_watermark: Cell::default(),
+            has_failed: Cell::default(),
+            disturbances: Cell::default(),
+        }))
+    }
+
+    /// Runs the steps and a final kill. Returns the number of disturbances that took place.
+    pub(super) fn all(&self, steps: &[Step]) -> usize {
+        let operation = Operation::Restart { stop: Stop::Kill, recreate: None };
+        steps.iter().chain([&Step { operation, disturbance: None }]).for_each(|step| self.step(step));
+        self.disturbances.get()
+    }
+
+    fn partition(&self) -> Arc<Partition> {
+        self.node.borrow().partition().expect("the replica is open")
+    }
+
+    fn is_open(&self) -> bool {
+        self.node.borrow().partition().is_some_and(|it| it.close_cause().is_none() && it.dir().is_online())
+    }
+
+    fn step(&self, Step { operation, disturbance }: &Step) {
+        let concurrent = match disturbance {
+            Some(Disturbance::Concurrent { operation: other, .. }) => Some(&**other),
+            _ => None,
+        };
+        if let Some(leader) = leader_for(operation).or(concurrent.and_then(leader_for)) {
+            let mut node = self.node.borrow_mut();
+            if node.assigned().leader != leader || matches!(operation, Operation::Truncate(_)) {
+                node.elect(leader);
+            }
+        }
+        self.log_dir.replace(self.partition().dir().folder.clone());
+        match disturbance.clone() {
+            None => self.operate(operation),
+            Some(Disturbance::Fail { call, errno }) => self.failing(operation, call..call + 1, errno),
+            Some(Disturbance::FailFrom { call, errno }) => self.failing(operation, call..u32::MAX, errno),
+            Some(Disturbance::Crash { call, stop }) => {
+                self.failing(operation, call..u32::MAX, Errno::IO);
+                self.crash(stop);
+            }
+            Some(Disturbance::Concurrent { call, operation: other }) => self.beside(operation, call, *other),
+        }
+        let has_restarted = matches!(operation, Operation::Restart { .. })
+            || matches!(disturbance, Some(Disturbance::Crash { .. }));
+        assert!(
+            has_restarted || self.has_failed.get() || self.is_open(),
+            "the log is closed on a healthy disk"
+        );
+        if matches!(operation, Operation::Truncate(_)) && self.has_failed.get() {
+            // Otherwise a later power loss could undo the truncation, which the leader would then require again.
+            self.node.borrow().memory.sync_all(&self.log_dir.borrow()).unwrap();
+        }
+        self.await_replica();
+        self.compare();
+    }
+
+    fn failing(&self, operation: &Operation, calls: std::ops::Range<u32>, errno: Errno) {
+        let (run, mut count) = (self.clone(), 0);
+        let hook = move |call: Call| {
+            if !call.can_fail_with(errno) {
+                return Ok(());
+            }
+            count += 1;
+            if !calls.contains(&(count - 1)) {
+                return Ok(());
+            }
+            run.has_failed.set(true);
+            run.disturbances.update(|count| count + 1);
+            Err(errno)
+        };
+        with_hook(hook, || self.operate(operation));
+    }
+
+    /// A read can run inside background work, and background work inside a read. An append can run inside both.
+    fn beside(&self, operation: &Operation, first_call: u32, other: Operation) {
+        let is_background = |operation: &Operation| {
+            use Operation::{Compact, DeleteRecords, Flush, Maintain, Move, Retention};
+            matches!(operation, Compact | DeleteRecords(_) | Flush | Maintain | Move | Retention)
+        };
+        if !(matches!(operation, Operation::Read) || is_background(operation) && !is_background(&other)) {
+            return self.operate(operation);
+        }
+        let (run, mut count, mut other) = (self.clone(), 0, Some(other));
+        let is_retention = matches!(operation, Operation::Retention);
+        let hook = move |call: Call| {
+            count += u32::from(call.layer == Layer::Upper);
+            let is_due = call.layer == Layer::Upper && count > first_call;
+            let is_free =
+                |other: &mut Operation| matches!(other, Operation::Read) || !run.partition().is_locked();
+            if let Some(other) = other.take_if(|other| is_due && is_free(other)) {
+                run.disturbances.update(|count| count + 1);
+                run.operate(&other);
+                if is_retention {
+                    run.allow_retention();
+                }
+            }
+            Ok(())
+        };
+        with_hook(hook, || self.operate(operation));
+    }
+
+    fn restart(&self, stop: Stop, recreate: Option<Recreate>) {
+        if stop == Stop::Clean && self.node.borrow_mut().stop() {
+            let mut expected = self.expected.borrow_mut();
+            expected.durable_end = expected.end();
+        }
+        self.crash(stop);
+        if recreate == Some(Recreate::WhileDown) {
+            self.node.borrow_mut().recreate_topic();
+        }
+        self.node.borrow_mut().start(recreate == Some(Recreate::DuringRecovery));
+        if recreate.is_some() {
+            self.forget_topic();
+        }
+    }
+
+    fn forget_topic(&self) {
+        let next_value = self.expected.borrow().next_value;
+        self.expected.replace(Expected { next_value, ..Expected::default() });
+        self.end_min.set(None);
+        self.retained_start.set(0);
+        self.stored_high_watermark.set(0);
+    }
+
+    /// Ends the process, and does to the disk what `stop` says.
+    fn crash(&self, stop: Stop) {
+        let (mut node, log_dir) = (self.node.borrow_mut(), self.log_dir.borrow());
+        let is_in_place =
+            node.partition().is_some_and(|it| it.dir().folder == *log_dir && it.future_dir().is_none());
+        let is_same_topic = self.expected.borrow().end() > 0;
+        node.partitions = None;
+        if is_in_place && is_same_topic {
+            self.stored_high_watermark.set(node.checkpoint(&log_dir, dir::read_high_watermarks));
+        }
+        match stop {
+            Stop::Clean | Stop::Kill => {}
+            Stop::PowerLoss(seed) => {
+                node.memory =
+                    node.memory.crash(if seed % 4 == 0 { Survival::None } else { Survival::Some(seed) });
+                self.allow_end(self.expected.borrow().durable_end);
+                self.retained_start.set(0);
+            }
+            Stop::Damage(from_end) => {
+                let recovery_point = node.checkpoint(&log_dir, dir::read_recovery_points);
+                let mut places = Vec::new();
+                let mut end_before = 0;
+                for segment in node.segments(&log_dir) {
+                    let mut position = 0;
+                    end_before = if places.is_empty() { segment.base } else { end_before };
+                    for batch in &segment.batches {
+                        position += batch.size_bytes() as u64;
+                        places.push((segment.path.clone(), position - 1, end_before));
+                        end_before = batch.header().next_offset().0;
+                    }
+                }
+                let place = places.iter().rev().nth(from_end).filter(|(.., end)| *end >= recovery_point);
+                if let Some((path, position, end)) = place.filter(|_| is_in_place) {
+                    let file = node.memory.open(path, Open::Existing).unwrap();
+                    file.write_all_at(&[&[0xff]], *position).unwrap();
+                    file.sync().unwrap();
+                    self.allow_end(*end);
+                }
+            }
+        }
+    }
+
+    fn allow_end(&self, end: i64) {
+        self.end_min.update(|min| Some(min.unwrap_or(end).min(end)));
+    }
+
+    /// The disk is healthy again. The replica must come back, after a restart if its log directory failed.
+    fn await_replica(&self) {
+        let mut node = self.node.borrow_mut();
+        for _ in 0..TURNS_MAX {
+            let has_failed_dir = |node: &Node| node.partitions().dirs().iter().any(|dir| !dir.is_online());
+            if node.partitions.is_none() || has_failed_dir(&node) {
+                assert!(node.start(false), "the broker does not start");
+            }
+            node.partitions().report_failures();
+            node.partitions().reopen_logs();
+            node.run_controller();
+            if node.partition().is_some() && !is_reserved(node.assigned().directories[0]) {
+                return;
+            }
+        }
+        panic!("the replica stays offline");
+    }
+
+    fn compare(&self) {
+        let (partition, mut expected) = (self.partition(), self.expected.borrow_mut());
+        let (start, end) = (partition.log_start_offset().0, partition.log_end_offset().0);
+        let expected_end = expected.end();
+        expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
+        self.has_failed.set(false);
+        let reported = std::mem::take(&mut self.node.borrow_mut().reported);
+        let is_reported = reported.contains(&INCOMPLETE);
+        assert!(
+            is_reported || end >= self.stored_high_watermark.take(),
+            "the loss of committed records is not reported"
+        );
+        assert!(!is_reported || end < expected_end, "a loss is reported, but the log is whole");
+        self.stored_high_watermark.set(0);
+        let starts = expected.start_min.max(self.retained_start.get())..=expected.start_max;
+        assert!(starts.contains(&start), "the log starts at {start}, not in {starts:?}");
+        let progress = partition.progress();
+        let (high_watermark, stable_end) = (progress.high_watermark.0, progress.last_stable_offset.0);
+        assert!((start..=end).contains(&high_watermark), "high watermark {high_watermark} of {start}..{end}");
+        assert!(!progress.is_leader || high_watermark == end, "the only replica in sync commits everything");
+        // A transaction whose records are all deleted or compacted may be forgotten.
+        let stable_ends = [0, start].map(|from| expected.stable_end(from, high_watermark).max(start));
+        let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
+        assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
+        consume(&partition, Isolation::Committed).unwrap().compare(&expected, high_watermark);
+        let consumed = consume(&partition, Isolation::LogEnd).unwrap();
+        consumed.compare(&expected, high_watermark);
+        consumed.compare_search_by_time(&partition);
+        compare_epochs(&partition, &expected, start.max(expected.cleaned_end));
+    }
+}
+
+fn leader_for(operation: &Operation) -> Option<NodeId> {
+    match operation {
+        Operation::Produce(_) | Operation::Retry(_) | Operation::DeleteRecords(_) => Some(THIS),
+        Operation::Fetch { .. } | Operation::Truncate(_) => Some(OTHER),
+        _ => None,
+    }
+}
+
+/// Each leader epoch with a batch from `start` on ends where the next one begins.
+fn compare_epochs(partition: &Partition, expected: &Expected, start: i64) {
+    let batches = &expected.batches[expected.batches.partition_point(|batch| batch.base < start)..];
+    for pair in batches.windows(2).filter(|pair| pair[0].epoch < pair[1].epoch) {
+        let (epoch, end) = partition.end_of_epoch(pair[0].epoch);
+        assert_eq!((epoch, end.0), (pair[0].epoch, pair[1].base), "end of a leader epoch");
+    }
+    if let Some(last) = batches.last() {
+        assert_eq!(partition.position().last_epoch, last.epoch, "last leader epoch");
+    }
+}

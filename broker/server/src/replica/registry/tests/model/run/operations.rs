@@ -1,0 +1,228 @@
+//! The operations of the model test. Each one acts on the replica as the broker does, and updates the model.
+
+use milena_core::fetcher::Fetched;
+use milena_core::partition::Marker;
+use milena_protocol::records::RecordBatch;
+use milena_protocol::{ErrorCode, Offset, Records};
+
+use super::Run;
+use crate::replica::partition::tests::UNCHECKED;
+use crate::replica::partition::{Cut, Isolation, ProduceTerms};
+use crate::replica::registry::tests::TOPIC;
+use crate::replica::registry::tests::dirs::FOLDERS;
+use crate::replica::registry::tests::model::expected::{Batch, OLD};
+use crate::replica::registry::tests::model::node::SegmentFile;
+use crate::replica::registry::tests::model::read::consume;
+use crate::replica::registry::tests::model::steps::{Kind, NewBatch, Operation};
+use crate::replica::registry::{NewStart, Truncation};
+
+const TERMS: ProduceTerms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+
+impl Run {
+    pub(super) fn operate(&self, operation: &Operation) {
+        let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
+        match operation {
+            Operation::Produce(batches) => drop(batches.iter().try_for_each(|batch| self.produce(batch))),
+            Operation::Retry(producer) => self.retry(*producer),
+            Operation::Fetch { batches, lag, gap } => self.fetch(batches, *lag, *gap),
+            Operation::Truncate(count) => self.truncate(*count),
+            Operation::DeleteRecords(kept) => self.delete_records(*kept),
+            Operation::Retention => {
+                let start = self.allow_retention();
+                partitions.clean();
+                self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
+                let is_done = partition.log_start_offset().0 >= start;
+                assert!(is_done || self.has_failed.get(), "retention keeps records below {start}");
+                if !self.has_failed.get() {
+                    self.retained_start.update(|before| before.max(start));
+                }
+            }
+            Operation::Compact => {
+                self.allow_cleaning();
+                partitions.compact_dirtiest(1, &Default::default());
+            }
+            Operation::Flush => {
+                let end = partition.log_end_offset().0;
+                if self.succeeded(partition.flush()).is_some() {
+                    self.expected.borrow_mut().durable_end = end;
+                }
+            }
+            Operation::Maintain => {
+                partitions.flush_and_sweep();
+                self.succeeded(partitions.write_recovery_points());
+                self.succeeded(partitions.write_start_offsets());
+                self.succeeded(partitions.write_high_watermarks());
+            }
+            Operation::Move if partition.future_dir().is_some() => {
+                self.expected.borrow_mut().has_rebuilt_producers = true;
+                partitions.move_on();
+            }
+            Operation::Move => {
+                let target =
+                    FOLDERS.into_iter().find(|folder| !partition.dir().folder.ends_with(folder)).unwrap();
+                if self.succeeded(partitions.move_replica(TOPIC, partition.index, target)).is_some() {
+                    while partitions.move_on() {}
+                }
+            }
+            Operation::Recreate => {
+                self.node.borrow_mut().recreate_topic();
+                self.forget_topic();
+            }
+            Operation::Read => self.read(),
+            Operation::Restart { stop, recreate } => self.restart(*stop, *recreate),
+        }
+    }
+
+    /// Only a failed disk call excuses an error.
+    fn succeeded<T>(&self, result: Result<T, impl std::fmt::Debug>) -> Option<T> {
+        result.inspect_err(|error| assert!(self.has_failed.get(), "error on a healthy disk: {error:?}")).ok()
+    }
+
+    fn produce(&self, new: &NewBatch) -> Option<()> {
+        let partition = self.partition();
+        let batch = self.expected.borrow_mut().push(new, 0, partition.progress().leader_epoch);
+        let appended = match new.kind {
+            Kind::Marker { .. } => {
+                partition.mark(&batch.bytes, Marker { coordinator_epoch: 0, has_own_epoch: false })
+            }
+            _ => self.send(&batch.bytes),
+        };
+        if appended == Err(ErrorCode::OutOfOrderSequenceNumber)
+            && self.may_have_forgotten(new.kind, batch.base)
+        {
+            self.expected.borrow_mut().batches.pop();
+            return None;
+        }
+        let Some(appended) = self.succeeded(appended) else {
+            self.allow_end(batch.base);
+            let is_undone = partition.log_end_offset().0 == batch.base;
+            assert!(is_undone || !self.is_open(), "an open log keeps a rejected batch");
+            return None;
+        };
+        assert_eq!(appended.base_offset.0, batch.base, "offset of an append");
+        Some(())
+    }
+
+    /// Whether the replica may know nothing of a producer's batches below `end`.
+    fn may_have_forgotten(&self, kind: Kind, end: i64) -> bool {
+        let (expected, start) = (self.expected.borrow(), self.partition().log_start_offset().0);
+        let mut remaining = expected.batches.iter().filter(|batch| batch.end() > start && batch.base < end);
+        // As in Kafka, the cleaner keeps only the last batch of a producer, which a truncation can then remove.
+        let is_cleaned = |batch: &Batch| batch.records.iter().all(|record| record.may_be_gone);
+        expected.has_rebuilt_producers && remaining.all(|batch| batch.kind != kind || is_cleaned(batch))
+    }
+
+    fn send(&self, batch: &RecordBatch) -> Result<crate::replica::partition::Appended, ErrorCode> {
+        let records = batch.stamped(Offset::ZERO, batch.header().leader_epoch).into_bytes();
+        self.partition().produce(records, TERMS).map_err(|rejection| rejection.code)
+    }
+
+    fn retry(&self, producer: u8) {
+        let expected = self.expected.borrow().clone();
+        let last = expected.batches.iter().rfind(|batch| batch.kind == Kind::Idempotent(producer));
+        if let Some(last) = last.filter(|last| !self.may_have_forgotten(last.kind, last.end()))
+            && let Some(appended) = self.succeeded(self.send(&last.bytes))
+        {
+            assert_eq!(appended.base_offset.0, last.base, "a retry is a duplicate");
+        }
+    }
+
+    fn fetch(&self, batches: &[NewBatch], lag: usize, gap: i64) {
+        let partition = self.partition();
+        let (epoch, gap) = (partition.progress().leader_epoch, if self.topic.compact { gap } else { 0 });
+        let mut expected = self.expected.borrow_mut();
+        let offset = Offset(expected.end());
+        let bytes: Vec<_> =
+            batches.iter().map(|new| expected.push(new, gap, epoch).bytes.into_bytes()).collect();
+        let high_watermark = Offset(expected.batches.iter().rev().nth(lag).map_or(0, |batch| batch.end()));
+        drop(expected);
+        let records = Records::Bytes(bytes.concat().into());
+        let fetched = Fetched { offset, records, high_watermark, log_start: Offset::ZERO };
+        if self.succeeded(partition.append_fetched(fetched, epoch)).is_none() {
+            self.allow_end(offset.0);
+        }
+    }
+
+    fn truncate(&self, count: usize) {
+        let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
+        let mut expected = self.expected.borrow_mut();
+        let floor = expected.cleaned_end.max(expected.start_max);
+        let ends = expected.batches.iter().rev().map(|batch| batch.end()).chain([0]).take(count + 1);
+        let Some(end) = ends.filter(|end| *end >= floor).last() else { return };
+        let (leader_epoch, cut) = (partition.progress().leader_epoch, Cut::At(Offset(end)));
+        let truncated = partitions.truncate(&[Truncation { partition, leader_epoch, cut }]).remove(0);
+        expected.has_rebuilt_producers = true;
+        match self.succeeded(truncated) {
+            Some(position) => expected.end_at(position.log_end.0, end..=end),
+            // An open log must be unchanged.
+            None if self.is_open() => {}
+            None => self.allow_end(end),
+        }
+    }
+
+    fn delete_records(&self, kept: i64) {
+        let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
+        let offset = (partition.high_watermark().0 - kept).max(0);
+        let Ok(offset) = partition.plan_new_start(Offset(offset)) else { return };
+        let start_max = self.expected.borrow().start_max.max(offset.0);
+        self.expected.borrow_mut().start_max = start_max;
+        let moved = partitions.move_starts(vec![Ok(NewStart { partition, offset })]).remove(0);
+        self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
+        if let Some(start) = self.succeeded(moved) {
+            assert!(start >= offset, "DeleteRecords returns {start} for {offset}");
+            self.expected.borrow_mut().start_min = start.0;
+        }
+    }
+
+    /// Returns the start offset that Kafka's retention leaves now: it applies the size first, then the age.
+    pub(super) fn allow_retention(&self) -> i64 {
+        if !self.topic.delete {
+            return 0;
+        }
+        let partition = self.partition();
+        let mut segments = self.node.borrow().segments(&partition.dir().folder);
+        let listed = partition.segment_count();
+        segments.drain(..segments.len().saturating_sub(listed));
+        let size =
+            |segment: &SegmentFile| segment.batches.iter().map(|it| it.size_bytes() as u64).sum::<u64>();
+        let ends: Vec<i64> =
+            segments.iter().skip(1).map(|it| it.base).chain([partition.log_end_offset().0]).collect();
+        let committed = ends.partition_point(|end| *end <= partition.high_watermark().0);
+        let mut left: u64 = segments.iter().map(size).sum();
+        let by_size = segments[..committed].iter().take_while(|segment| {
+            left -= size(segment);
+            self.topic.retention_bytes.is_some_and(|bytes| left >= bytes)
+        });
+        let by_size = by_size.count();
+        let by_age = segments[by_size..committed].iter().take_while(|segment| {
+            let newest = segment.batches.iter().map(|batch| batch.header().max_timestamp).max();
+            self.topic.has_retention_ms && newest == Some(OLD)
+        });
+        let start = (by_size + by_age.count()).checked_sub(1).map_or(0, |last| ends[last]);
+        let mut expected = self.expected.borrow_mut();
+        expected.start_max = expected.start_max.max(start);
+        start
+    }
+
+    fn allow_cleaning(&self) {
+        let partition = self.partition();
+        let (start, high_watermark) = (partition.log_start_offset().0, partition.high_watermark().0);
+        if self.topic.compact {
+            self.expected.borrow_mut().allow_cleaning(start, high_watermark, self.topic.drops_tombstones);
+        }
+    }
+
+    fn read(&self) {
+        let partition = self.partition();
+        for isolation in [Isolation::Committed, Isolation::Uncommitted] {
+            let start = partition.log_start_offset();
+            match consume(&partition, isolation) {
+                Err(ErrorCode::OffsetOutOfRange) if partition.log_start_offset() > start => {}
+                consumed => {
+                    let Some(consumed) = self.succeeded(consumed) else { return };
+                    consumed.compare(&self.expected.borrow(), partition.high_watermark().0);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Replicas that are closed or incomplete: what they report, and when they serve again.
+
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
+use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
+use milena_protocol::messages::metadata_records::FeatureLevelRecord;
+use milena_storage::{Open, Run};
+
+use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with, unrecovered};
+use super::lost::{NOBODY, led, mk_written, reported};
+use super::*;
+
+/// Returns whether partition 0 serves after one turn of the periodic work.
+fn turn(partitions: &Partitions) -> bool {
+    partitions.report_failures();
+    partitions.reopen_logs();
+    of(partitions, 0).is_ok()
+}
+
+#[tokio::test]
+async fn incomplete_log_waits_for_a_leader_also_after_a_restart() {
+    let (disk, image) = mk_written().await;
+    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    disk.open(&segment, Open::Existing).unwrap().set_len(0).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+    let known = led(&image, 0, NOBODY, INCOMPLETE);
+    partitions.apply(&known);
+    assert!(!turn(&partitions), "broker 2 can have the record");
+    partitions.close(8).await.unwrap();
+    let partitions = open(&disk, &known, &[]).await;
+    assert!(!turn(&partitions));
+    partitions.apply(&led(&known, 0, 2, INCOMPLETE));
+    assert!(turn(&partitions));
+    assert_eq!(reported(&partitions), [(0, IDS[0])]);
+}
+
+#[tokio::test]
+async fn log_that_is_closed_again_and_again_waits_longer_each_time() {
+    let (disk, image) = mk_written().await;
+    let partitions = open(&disk, &image, &[]).await;
+    partitions.apply(&led(&image, 0, 2, CLOSED));
+    let turns = [(); 5].map(|()| {
+        of(&partitions, 0).unwrap().close_for("a test");
+        (1..100).find(|_| turn(&partitions)).unwrap()
+    });
+    assert_eq!(turns, [1, 1, 2, 4, 8]);
+}
+
+#[tokio::test]
+async fn only_copy_of_a_closed_log_is_kept() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    let partitions = open(&disk, &image, &[]).await;
+    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
+    partitions.move_replica(TOPIC, PartitionIndex(0), FOLDERS[1]).unwrap();
+    while partitions.move_on() {}
+    partitions.mark_run(Run { broker_epoch: 7, registers_as: None }).await;
+    let disk = disk.crash(Survival::All);
+    disk.remove_dir_all(&Path::new(FOLDERS[0]).join(format!("{TOPIC}-0"))).unwrap();
+    let partitions = open(&disk, &led(&image, 0, NOBODY, CLOSED), &[]).await;
+    assert_eq!(names(&disk, FOLDERS[1]), [format!("{TOPIC}-0")]);
+    assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+    partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
+    assert!(!turn(&partitions), "broker 2 can have more records than the copy");
+}
+
+#[tokio::test]
+async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    produce(&of(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
+    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
+    Run { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(FOLDERS[0]), true).unwrap();
+    for (feature_level, leader, report) in
+        [(1, NOBODY, vec![(0, INCOMPLETE)]), (1, 2, vec![]), (0, NOBODY, vec![])]
+    {
+        let mut image = led(&image, 0, leader, IDS[0]);
+        let level = FeatureLevelRecord { name: ELIGIBLE_LEADER_REPLICAS_VERSION.into(), feature_level };
+        image.replay(image.next_offset(), &level.into()).unwrap();
+        assert_eq!(reported(&open(&disk.crash(Survival::All), &image, &[]).await), report);
+    }
+}
+
+#[tokio::test]
+async fn power_loss_is_remembered_until_the_start_has_opened_every_log() {
+    let (disk, image) = (MemDisk::new(), mk_image(&IDS));
+    open(&disk, &image, &[]).await.mark_run(Run { broker_epoch: 7, registers_as: None }).await;
+    let partitions = unrecovered(&disk.crash(Survival::None), &image, &[], IDS.map(Some)).unwrap();
+    partitions.dirs()[1].health.fail("a test");
+    partitions.give_up(&partitions.dirs()[1].clone());
+    assert!(partitions.dirs()[0].has_power_loss());
+    partitions.recover(&image).await.unwrap();
+    assert!(!partitions.dirs()[0].has_power_loss());
+}
+
+#[tokio::test]
+async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() {
+    for is_killed in [true, false] {
+        let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+        let mut partitions = open(&disk, &image, &[]).await;
+        (0..3).for_each(|_| _ = produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now()));
+        let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+        disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
+        if is_killed {
+            Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(FOLDERS[0])).unwrap();
+            partitions = open(&disk.crash(Survival::All), &led(&image, 0, NOBODY, IDS[0]), &[]).await;
+        } else {
+            of(&partitions, 0).unwrap().close_for("a test");
+            partitions.apply(&led(&image, 0, NOBODY, CLOSED));
+            assert!(!turn(&partitions));
+        }
+        assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+        partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
+        assert!(!turn(&partitions), "broker 2 can have the records");
+    }
+}
+
+#[tokio::test]
+async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[1]]));
+    let partitions = open(&disk, &image, &[]).await;
+    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
+    partitions.close(7).await.unwrap();
+    let image = led(&led(&image, 0, 1, IDS[0]), 0, NOBODY, IDS[0]);
+    let partitions = try_open_with(&disk, &image, &[], [Some(IDS[0]), None]).await.unwrap();
+    assert!(!turn(&partitions));
+    assert_eq!(of(&open(&disk, &image, &[]).await, 0).unwrap().log_end_offset(), Offset(1));
+}

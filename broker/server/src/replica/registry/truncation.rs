@@ -1,0 +1,37 @@
+//! Truncation of followers' logs. The checkpoints are lowered first, so that no crash leaves a line above the end of a log.
+
+use std::sync::Arc;
+
+use milena_core::fetcher::{Position, StepError};
+use milena_protocol::LeaderEpoch;
+
+use super::Partitions;
+use crate::replica::partition::{Cut, Partition};
+
+/// A truncation that the leader of `leader_epoch` requires.
+pub(crate) struct Truncation {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) cut: Cut,
+}
+
+impl Partitions {
+    /// Truncates the logs, with at most one write of the checkpoints of each directory. Returns a result for each. Blocks.
+    pub(crate) fn truncate(&self, truncations: &[Truncation]) -> Vec<Result<Position, StepError>> {
+        // No checkpoint may take the earlier offsets again before the logs are truncated.
+        let _changes = self.0.lock_changes();
+        let plan = |Truncation { partition, leader_epoch, cut }: &Truncation| {
+            let (cut, end) = partition.plan_cut(*leader_epoch, *cut)?;
+            partition.dir().checkpoints().lower(&partition.key, end);
+            Ok(cut)
+        };
+        let plans: Vec<_> = truncations.iter().map(plan).collect();
+        let truncate = |(truncation, cut): (&Truncation, Result<Cut, StepError>)| {
+            let (partition, cut) = (&truncation.partition, cut?);
+            let written = partition.dir().write_lowered(&*self.0.disk, &partition.key);
+            written.map_err(|_| StepError::Refused(partition.position()))?;
+            partition.cut(truncation.leader_epoch, cut)
+        };
+        truncations.iter().zip(plans).map(truncate).collect()
+    }
+}

@@ -1,0 +1,257 @@
+//! The task of one fetcher: the shell around [`milena_core::fetcher::Fetcher`].
+//!
+//! It dials, fetches, does the steps, and dials anew when the connection is gone, after a pause that grows to
+//! `replica.fetch.backoff.ms`. A fetch that waits at the leader for records is given up when partitions are added, so that
+//! those of a failed leader are followed at once; not more often than such a wait is long.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_client::ClientError;
+use milena_core::fetcher::{Action, Fetcher, FetcherSettings, Key, Logs, Position, Step, StepError};
+use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use milena_protocol::{LeaderEpoch, NodeId, Offset};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::link::{Link, Links};
+use crate::replica::partition::{Cut, Partition, now};
+use crate::replica::registry::{Partitions, Truncation};
+use crate::replica::throttle::Throttle;
+use crate::runtime::task;
+
+/// The first pause after a connection that failed.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// See the file.
+pub(super) struct Fetching {
+    leader: NodeId,
+    settings: FetcherSettings,
+    state: Mutex<State>,
+    /// Partitions were added, or the last one was taken away.
+    changed: Notify,
+}
+
+struct State {
+    fetcher: Fetcher,
+    targets: Targets,
+    is_over: bool,
+}
+
+/// What is fetched.
+struct Targets {
+    partitions: HashMap<Key, Arc<Partition>>,
+    throttle: Arc<Throttle>,
+}
+
+impl Logs for Targets {
+    fn log_start(&self, key: Key) -> Option<Offset> {
+        self.partitions.get(&key).map(|partition| partition.log_start_offset())
+    }
+
+    fn is_throttled(&self, key: Key) -> bool {
+        let is_throttled =
+            self.partitions.get(&key).is_some_and(|partition| partition.is_throttled_follower());
+        is_throttled && self.throttle.is_exceeded()
+    }
+}
+
+impl Fetching {
+    pub(super) fn new(leader: NodeId, settings: FetcherSettings, throttle: Arc<Throttle>) -> Self {
+        let targets = Targets { partitions: HashMap::new(), throttle };
+        let state = State { fetcher: Fetcher::new(settings), targets, is_over: false };
+        Self { leader, settings, state: Mutex::new(state), changed: Notify::new() }
+    }
+
+    /// Whether the task has ended, or will without looking at what is added.
+    pub(super) fn is_over(&self) -> bool {
+        self.state().is_over
+    }
+
+    /// Whether the partition is followed in `epoch` already. A log that was opened again is another partition.
+    pub(super) fn follows(&self, key: Key, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+        let state = self.state();
+        state.fetcher.follows(key, epoch)
+            && state.targets.partitions.get(&key).is_some_and(|it| Arc::ptr_eq(it, partition))
+    }
+
+    pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
+        let mut state = self.state();
+        if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
+            // The position and the failure of the closed log do not apply to the one that was opened again.
+            state.fetcher.forget(key);
+        }
+        state.fetcher.follow(key, partition.topic.clone(), epoch, partition.position());
+        state.targets.partitions.insert(key, partition);
+        self.changed.notify_one();
+    }
+
+    /// Yields whether that was the last one, after which the task ends.
+    pub(super) fn forget(&self, key: Key) -> bool {
+        let mut state = self.state();
+        state.fetcher.forget(key);
+        state.targets.partitions.remove(&key);
+        state.is_over |= state.fetcher.is_empty();
+        if state.is_over {
+            self.changed.notify_one();
+        }
+        state.is_over
+    }
+
+    /// Runs until nothing is left to fetch, or `stop`.
+    pub(super) async fn run(&self, links: &Links, partitions: &Partitions, stop: &CancellationToken) {
+        let mut pause = PAUSE_MIN;
+        let pause_max = Duration::from_millis(u64::try_from(self.settings.backoff_ms).unwrap_or(0));
+        while !self.is_over() {
+            let turn = async {
+                let link = links.dial(self.leader).await?;
+                tracing::debug!(leader = self.leader.0, "connected to a leader");
+                self.fetch_over(&link, links, partitions, &mut pause).await
+            };
+            let Some(ended) = stop.run_until_cancelled(turn).await else { return };
+            self.state().fetcher.on_lost();
+            if let Err(error) = ended {
+                links.lost(self.leader, &error);
+                tracing::warn!(leader = self.leader.0, %error, "cannot fetch from a leader, trying again");
+                if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                    return;
+                }
+                pause = (pause * 2).min(pause_max.max(PAUSE_MIN));
+            }
+        }
+    }
+
+    /// Fetches over one connection, until it fails or is given up. Only a response resets the reconnect `pause`: a leader
+    /// can accept connections and still fail every fetch.
+    async fn fetch_over(
+        &self,
+        link: &Link,
+        links: &Links,
+        partitions: &Partitions,
+        pause: &mut Duration,
+    ) -> Result<(), ClientError> {
+        let wait_max = Duration::from_millis(u64::try_from(self.settings.wait_ms_max).unwrap_or(0));
+        let opened = Instant::now();
+        while !self.is_over() {
+            self.reset(link, partitions).await?;
+            let Some(request) = self.next_request(links.broker_epoch()) else {
+                self.idle().await;
+                continue;
+            };
+            let response = tokio::select! {
+                biased;
+                response = link.fetch(&request) => response?,
+                () = self.is_interrupted(opened + wait_max) => return Ok(()),
+            };
+            *pause = PAUSE_MIN;
+            self.take_in(response, partitions);
+        }
+        Ok(())
+    }
+
+    fn next_request(&self, broker_epoch: i64) -> Option<FetchRequest> {
+        let mut state = self.state();
+        let State { fetcher, targets, .. } = &mut *state;
+        fetcher.next_fetch(now(), broker_epoch, targets)
+    }
+
+    /// Waits until there may be something to ask.
+    async fn idle(&self) {
+        let now = now();
+        let deadline = self.state().fetcher.next_deadline(now);
+        let left = deadline.map_or(self.settings.backoff_ms, |at| at.ms_since(now));
+        let left = Duration::from_millis(u64::try_from(left).unwrap_or(1));
+        tokio::time::timeout(left, self.changed.notified()).await.ok();
+    }
+
+    /// Resolves when partitions were added while the leader waits for records, no earlier than `earliest`.
+    async fn is_interrupted(&self, earliest: Instant) {
+        tokio::time::sleep_until(earliest).await;
+        loop {
+            self.changed.notified().await;
+            // An answer that is arriving would be asked for again.
+            if self.state().fetcher.is_caught_up() {
+                return;
+            }
+        }
+    }
+
+    /// Asks for the ends of partitions that are out of range.
+    async fn reset(&self, link: &Link, partitions: &Partitions) -> Result<(), ClientError> {
+        let asked = self.state().fetcher.resetting(now());
+        if asked.is_empty() {
+            return Ok(());
+        }
+        let ends = link.ends(asked).await?;
+        let step = |(key, epoch, ends)| self.state().fetcher.on_ends(now(), (key, epoch), ends);
+        let steps = ends.into_iter().filter_map(step).collect();
+        self.do_steps(steps, partitions);
+        Ok(())
+    }
+
+    fn take_in(&self, response: FetchResponse, partitions: &Partitions) {
+        let steps = self.state().fetcher.on_answer(now(), response);
+        self.do_steps(steps, partitions);
+    }
+
+    fn do_steps(&self, steps: Vec<Step>, partitions: &Partitions) {
+        let (mut truncations, mut appends) = (Vec::new(), Vec::new());
+        for Step { key, leader_epoch, action } in steps {
+            let Some(partition) = self.state().targets.partitions.get(&key).cloned() else {
+                self.state().fetcher.on_position(now(), (key, leader_epoch), Err(StepError::Failed));
+                continue;
+            };
+            match action {
+                Action::Diverged(leader) => {
+                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::Diverged(leader) })
+                }
+                Action::Truncate(offset) => {
+                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::At(offset) })
+                }
+                Action::Restart(offset) => {
+                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::All(offset) })
+                }
+                Action::Append(fetched) => appends.push((partition, leader_epoch, fetched)),
+            }
+        }
+        if !truncations.is_empty() {
+            let positions = task::block_in_place(|| partitions.truncate(&truncations));
+            for (truncation, position) in truncations.iter().zip(positions) {
+                self.on_position(&truncation.partition, truncation.leader_epoch, position);
+            }
+        }
+        let may_wait_for_disk = appends.iter().any(|(partition, _, fetched)| partition.may_sync(fetched));
+        let append = || {
+            for (partition, leader_epoch, fetched) in appends {
+                if partition.is_throttled_follower() {
+                    self.state().targets.throttle.record(fetched.records.len());
+                }
+                self.on_position(&partition, leader_epoch, partition.append_fetched(fetched, leader_epoch));
+            }
+        };
+        if may_wait_for_disk { task::block_in_place(append) } else { append() }
+    }
+
+    /// The result of a log that was closed meanwhile says nothing about the one that replaced it.
+    fn on_position(
+        &self,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        position: Result<Position, StepError>,
+    ) {
+        let (key, mut state) =
+            (Key { topic_id: partition.topic_id, partition: partition.index }, self.state());
+        if state.targets.partitions.get(&key).is_none_or(|it| Arc::ptr_eq(it, partition)) {
+            state.fetcher.on_position(now(), (key, epoch), position);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;

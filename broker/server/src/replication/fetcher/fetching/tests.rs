@@ -1,0 +1,170 @@
+//! A fetcher on a runtime with one thread, over a disk that takes its time.
+
+use std::io;
+use std::path::Path;
+use std::sync::mpsc;
+
+use milena_core::fetcher::Fetched;
+use milena_core::metadata::MetadataImage;
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::records::{BatchBuilder, NewRecord};
+use milena_protocol::{PartitionIndex, Records, TopicId, Uuid};
+use milena_storage::disk::{DirEntry, Disk, DiskFile, MemDisk, Open};
+
+use super::*;
+use crate::config::{Config, LiveProperties};
+use crate::metrics::StorageMetrics;
+use crate::quorum::Directory;
+use crate::replica::throttle::Throttles;
+
+const DATA: &str = "/memory/data";
+const KEY: Key = Key { topic_id: TopicId(Uuid::from_u128(1 << 64 | 1)), partition: PartitionIndex(0) };
+const SETTINGS: FetcherSettings = FetcherSettings {
+    node_id: NodeId(1),
+    wait_ms_max: 500,
+    bytes_min: 1,
+    response_bytes_max: 1 << 20,
+    partition_bytes_max: 1 << 20,
+    backoff_ms: 1_000,
+};
+
+/// The folder of a log is not synced before the other end of `gate` is dropped.
+#[derive(Debug)]
+struct SlowDisk {
+    disk: MemDisk,
+    gate: Mutex<mpsc::Receiver<()>>,
+}
+
+impl Disk for SlowDisk {
+    fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
+        self.disk.open(path, open)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.disk.create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.disk.list(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        if path.parent() == Some(Path::new(DATA)) {
+            let gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
+            if gate.recv_timeout(Duration::from_secs(10)) == Err(mpsc::RecvTimeoutError::Timeout) {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+        }
+        self.disk.sync_dir(path)
+    }
+
+    fn sync_all(&self, path: &Path) -> io::Result<()> {
+        self.disk.sync_all(path)
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        self.disk.boot_id()
+    }
+
+    fn file_id(&self, path: &Path) -> Option<String> {
+        self.disk.file_id(path)
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<String> {
+        self.disk.mount_id(path)
+    }
+}
+
+/// A topic that broker 2 leads.
+fn mk_image() -> MetadataImage {
+    let TopicId(topic_id) = KEY.topic_id;
+    let partition = PartitionRecord {
+        partition_id: 0,
+        topic_id,
+        replicas: vec![1, 2],
+        isr: vec![1, 2],
+        leader: 2,
+        leader_epoch: 0,
+        directories: vec![Uuid::from_u128(1), Uuid::from_u128(2)],
+        ..PartitionRecord::default()
+    };
+    let mut image = MetadataImage::default();
+    image.replay(Offset(0), &TopicRecord { name: "truck_gps".into(), topic_id }.into()).unwrap();
+    image.replay(Offset(1), &partition.into()).unwrap();
+    image
+}
+
+fn mk_step() -> Step {
+    let mut batch = BatchBuilder::default().leader_epoch(LeaderEpoch(0));
+    batch.push(NewRecord { value: Some(b"x"), ..NewRecord::default() });
+    let fetched = Fetched {
+        offset: Offset(0),
+        records: Records::Bytes(batch.build().into_bytes()),
+        high_watermark: Offset(1),
+        log_start: Offset(0),
+    };
+    Step { key: KEY, leader_epoch: LeaderEpoch(0), action: Action::Append(fetched) }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn others_run_while_a_follower_waits_for_its_disk() {
+    let mut config =
+        Config::load(None, &["log.flush.interval.messages=1".to_owned()], std::iter::empty()).unwrap();
+    (config.log_dirs, config.metadata_dir) = (vec![DATA.into()], DATA.into());
+    let (image, none) = (mk_image(), MetadataImage::default());
+    let live = LiveProperties::new(&config, &image);
+    let (closed, gate) = mpsc::channel();
+    let disk = Arc::new(SlowDisk { disk: MemDisk::new(), gate: Mutex::new(gate) });
+    disk.create_dir_all(Path::new(DATA)).unwrap();
+    let directory = Directory { folder: DATA.into(), id: Some(Uuid::from_u128(1)) };
+    let throttle = Throttles::new(&live).follower;
+    let partitions = Partitions::open(&config, &[directory], disk, live, StorageMetrics::default()).unwrap();
+    partitions.recover(&none).await.unwrap();
+    partitions.apply(&image);
+    let partition = partitions.of_id(KEY.topic_id, KEY.partition).unwrap();
+
+    let fetching = Fetching::new(NodeId(2), SETTINGS, throttle);
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    let done = tokio::spawn(async move {
+        // The one thread that could do it runs this.
+        tokio::spawn(async move { drop(closed) });
+        fetching.do_steps(vec![mk_step()], &partitions);
+    });
+    done.await.unwrap();
+    assert!(partition.dir().is_online(), "nobody ran while the disk was waited for");
+    assert_eq!(partition.log_end_offset(), Offset(1));
+}
+
+#[tokio::test]
+async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
+    let (image, epoch) = (mk_image(), LeaderEpoch(0));
+    let config = Config::load(None, &[], std::iter::empty()).unwrap();
+    let fetching =
+        Fetching::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
+    let open = async || {
+        let partitions =
+            crate::replica::registry::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
+        partitions.apply(&image);
+        partitions.of_id(KEY.topic_id, KEY.partition).unwrap()
+    };
+    let (closed, reopened) = (open().await, open().await);
+    fetching.follow(KEY, closed.clone(), epoch);
+    fetching.on_position(&closed, epoch, Err(StepError::Failed));
+    assert!(fetching.next_request(1).is_none());
+    assert!(!fetching.follows(KEY, &reopened, epoch));
+    fetching.follow(KEY, reopened, epoch);
+    fetching.on_position(&closed, epoch, Err(StepError::Failed));
+    assert!(fetching.next_request(1).is_some());
+}

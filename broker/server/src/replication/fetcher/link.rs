@@ -1,0 +1,192 @@
+//! Connections to leaders, and the few requests that go over them.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::config::broker::server;
+use milena_core::fetcher::Key;
+use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use milena_protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, ListOffsetsTopicResponse,
+};
+use milena_protocol::{ErrorCode, LeaderEpoch, Message as _, NodeId, Offset, PartitionIndex, Request as _};
+
+use crate::config::Config;
+use crate::config::dialer;
+use crate::membership::lifecycle::Lifecycle;
+use crate::quorum::QuorumHandle;
+use crate::replication::leader_liveness::Suspects;
+use crate::runtime::net;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// The first version of Fetch that names topics by id, which every broker of a KRaft cluster knows (KIP-516).
+const FETCH_VERSION_MIN: i16 = 13;
+/// Longest wait for a name, a connection and its versions together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The leader did not tell where a partition begins or ends.
+const UNTOLD: ErrorCode = ErrorCode::UnknownServerError;
+
+/// How leaders are reached.
+pub(super) struct Links {
+    node_id: NodeId,
+    dialer: Dialer,
+    quorum: QuorumHandle,
+    lifecycle: Arc<Lifecycle>,
+    suspects: Arc<Suspects>,
+    /// The listener among brokers.
+    listener: String,
+}
+
+/// An open connection to a leader.
+pub(super) struct Link {
+    connection: Connection,
+    node_id: NodeId,
+}
+
+/// A partition whose ends are asked for.
+pub(super) type Asked = (Key, ByteString, LeaderEpoch);
+/// Its first offset and its end, as the leader has them.
+pub(super) type Ends = (Key, LeaderEpoch, Result<Range<Offset>, ErrorCode>);
+
+impl Links {
+    pub(super) fn new(
+        config: &Config,
+        (quorum, lifecycle, suspects): (QuorumHandle, Arc<Lifecycle>, Arc<Suspects>),
+    ) -> Self {
+        let (node_id, properties) = (config.node_id, &config.properties);
+        let timeout_ms = u64::try_from(properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS)).unwrap_or(0);
+        let options = Options {
+            client_id: format!("broker-{node_id}-fetcher").into(),
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: Duration::from_millis(timeout_ms),
+            in_flight_max: 2,
+            response_bytes_max: dialer::FETCH_RESPONSE_BYTES_MAX,
+            receive_buffer_bytes: net::replica_receive_buffer_bytes(properties),
+            ..Options::default()
+        };
+        let listener = config.inter_broker_listener();
+        let dialer = dialer::dialer(config, &listener, options);
+        Self { node_id, dialer, quorum, lifecycle, suspects, listener }
+    }
+
+    /// The epoch of this broker's registration.
+    pub(super) fn broker_epoch(&self) -> i64 {
+        self.lifecycle.epoch()
+    }
+
+    /// Fetching from `leader` ended.
+    pub(super) fn lost(&self, leader: NodeId, error: &ClientError) {
+        if matches!(error, ClientError::Closed { .. } | ClientError::Dial { .. }) {
+            self.suspects.lost(leader);
+        }
+    }
+
+    /// Connects to `leader`, wherever the image says that it is by now.
+    pub(super) async fn dial(&self, leader: NodeId) -> Result<Link, ClientError> {
+        let image = self.quorum.image();
+        let endpoint = image.broker(leader).and_then(|broker| broker.endpoint(&self.listener));
+        let Some(endpoint) = endpoint else {
+            let reason = format!("the metadata has no listener {} of it", self.listener);
+            return Err(ClientError::Dial { address: format!("broker {leader}"), reason });
+        };
+        let address = address(&endpoint.host, endpoint.port);
+        let connection = self.dialer.dial(&address).await?;
+        self.suspects.found(leader);
+        Ok(Link { connection, node_id: self.node_id })
+    }
+}
+
+impl Link {
+    /// Sends a Fetch.
+    pub(super) async fn fetch(&self, request: &FetchRequest) -> Result<FetchResponse, ClientError> {
+        let versions = FETCH_VERSION_MIN..=*FetchRequest::VERSIONS.end();
+        let version = self.connection.versions().highest(FetchRequest::KEY, versions);
+        let address = || self.connection.address().to_owned();
+        let version =
+            version.ok_or_else(|| ClientError::Version { address: address(), api: FetchRequest::NAME })?;
+        self.connection.send_at(version, request).await
+    }
+
+    /// Asks where partitions begin and end.
+    pub(super) async fn ends(&self, asked: Vec<Asked>) -> Result<Vec<Ends>, ClientError> {
+        let latest = offsets(self.connection.send(&self.list_offsets(&asked, LATEST)).await?);
+        let earliest = offsets(self.connection.send(&self.list_offsets(&asked, EARLIEST)).await?);
+        let ends = |(key, topic, epoch): Asked| {
+            let named = (topic, key.partition);
+            // Who answers something else has not answered.
+            let told = earliest.get(&named).zip(latest.get(&named));
+            let (start, end) = told.unwrap_or((&Err(UNTOLD), &Err(UNTOLD)));
+            (key, epoch, range(*start, *end))
+        };
+        Ok(asked.into_iter().map(ends).collect())
+    }
+
+    /// One entry for each.
+    fn list_offsets(&self, asked: &[Asked], timestamp: i64) -> ListOffsetsRequest {
+        let topic = |(key, topic, epoch): &Asked| ListOffsetsTopic {
+            name: topic.clone(),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: key.partition.0,
+                current_leader_epoch: epoch.0,
+                timestamp,
+            }],
+        };
+        ListOffsetsRequest {
+            replica_id: self.node_id.0,
+            topics: asked.iter().map(topic).collect(),
+            ..ListOffsetsRequest::default()
+        }
+    }
+}
+
+/// By the names of the partitions.
+fn offsets(answer: ListOffsetsResponse) -> HashMap<(ByteString, PartitionIndex), Result<Offset, ErrorCode>> {
+    let of_topic = |topic: ListOffsetsTopicResponse| {
+        let named = move |partition: ListOffsetsPartitionResponse| {
+            let code = ErrorCode::from(partition.error_code);
+            let offset = if code == ErrorCode::None { Ok(Offset(partition.offset)) } else { Err(code) };
+            ((topic.name.clone(), PartitionIndex(partition.partition_index)), offset)
+        };
+        topic.partitions.into_iter().map(named)
+    };
+    answer.topics.into_iter().flat_map(of_topic).collect()
+}
+
+fn range(
+    start: Result<Offset, ErrorCode>,
+    end: Result<Offset, ErrorCode>,
+) -> Result<Range<Offset>, ErrorCode> {
+    Ok(start?..end?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_are_told_apart_by_their_names_in_whatever_order() {
+        let partition = |partition_index, offset, error_code: ErrorCode| ListOffsetsPartitionResponse {
+            partition_index,
+            offset,
+            error_code: error_code.code(),
+            ..Default::default()
+        };
+        let topic =
+            |name: &'static str, partitions| ListOffsetsTopicResponse { name: name.into(), partitions };
+        let topics = vec![
+            topic("b", vec![partition(1, 7, ErrorCode::None), partition(0, 5, ErrorCode::None)]),
+            topic("a", vec![partition(0, -1, ErrorCode::NotLeaderOrFollower)]),
+        ];
+        let told = offsets(ListOffsetsResponse { topics, ..Default::default() });
+        let of = |name: &'static str, index| told.get(&(name.into(), PartitionIndex(index))).copied();
+        assert_eq!((of("b", 0), of("b", 1)), (Some(Ok(Offset(5))), Some(Ok(Offset(7)))));
+        assert_eq!(of("a", 0), Some(Err(ErrorCode::NotLeaderOrFollower)));
+        assert_eq!(of("a", 1), None);
+    }
+}

@@ -1,0 +1,83 @@
+//! The way to other brokers: what coordinators and leaders ask of each other goes through here.
+//!
+//! A channel has one connection to each broker's inter-broker listener. Responses arrive in order, so requests that can wait
+//! for long need their own channel. Requests to this broker call its handlers directly. A channel never retries: callers
+//! decide what a lost response means.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::config::broker::server;
+use milena_protocol::{NodeId, Request};
+
+use crate::config::Config;
+use crate::config::dialer;
+use crate::quorum::QuorumHandle;
+use crate::request::Own;
+
+/// Longest wait for a name, a connection and its versions together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Requests that may wait for their answers on one connection; what the other end takes.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// Connections to brokers.
+pub(crate) struct BrokerChannel {
+    node_id: NodeId,
+    own: Own,
+    quorum: QuorumHandle,
+    dialer: Dialer,
+    /// The listener among brokers.
+    listener: String,
+    connections: Mutex<HashMap<NodeId, Connection>>,
+}
+
+impl BrokerChannel {
+    pub(crate) fn new(own: Own, quorum: QuorumHandle, config: &Config) -> Self {
+        let timeout_ms = config.properties.int(&server::REQUEST_TIMEOUT_MS);
+        let options = Options {
+            client_id: format!("broker-{}", config.node_id).into(),
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default()),
+            in_flight_max: IN_FLIGHT_MAX,
+            ..Options::default()
+        };
+        Self {
+            node_id: config.node_id,
+            own,
+            quorum,
+            dialer: dialer::dialer(config, &config.inter_broker_listener(), options),
+            listener: config.inter_broker_listener(),
+            connections: Mutex::default(),
+        }
+    }
+
+    /// Asks the broker `to`, once.
+    pub(crate) async fn send<R: Request>(&self, to: NodeId, request: &R) -> Result<R::Response, ClientError> {
+        if to == self.node_id {
+            return self.own.ask(self.dialer.options().client_id.clone(), request).await;
+        }
+        let image = self.quorum.image();
+        let endpoint = image.broker(to).and_then(|known| known.endpoint(&self.listener));
+        let Some(address) = endpoint.map(|endpoint| address(&endpoint.host, endpoint.port)) else {
+            let reason = format!("the metadata has no listener {} of it", self.listener);
+            return Err(ClientError::Dial { address: format!("broker {to}"), reason });
+        };
+        drop(image);
+        self.connection(to, &address).await?.send(request).await
+    }
+
+    /// The open connection to a broker, or a new one.
+    async fn connection(&self, to: NodeId, address: &str) -> Result<Connection, ClientError> {
+        let open = self.connections.lock().unwrap_or_else(PoisonError::into_inner).get(&to).cloned();
+        if let Some(open) = open.filter(|open| open.address() == address && !open.is_closed()) {
+            return Ok(open);
+        }
+        let connection = self.dialer.dial(address).await?;
+        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        connections.retain(|_, connection| !connection.is_closed());
+        connections.insert(to, connection.clone());
+        Ok(connection)
+    }
+}

@@ -1,0 +1,4 @@
+//! Sockets and tasks. With the feature `simulation` they come from `milena-sim-runtime` instead of tokio.
+
+pub(crate) mod net;
+pub(crate) mod task;

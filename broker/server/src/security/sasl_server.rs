@@ -1,0 +1,208 @@
+//! The server's side of a login: messages in, messages out, at last a user.
+//!
+//! A user that does not exist fails as late as a wrong password, so that nobody learns which names there are.
+
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use milena_client::security::Mechanism;
+use milena_client::security::bearer::Presented;
+use milena_client::security::jwt;
+use milena_client::security::scram::{
+    ClientFirst, Credential, Hash, ITERATIONS_MIN, ServerExchange, invented_salt,
+};
+use milena_core::principal::Principal;
+
+use super::delegation::KnownToken;
+use super::sasl_config::Logins;
+
+/// Where a login stands.
+#[derive(Debug)]
+pub(crate) enum Exchange {
+    /// The client has named the mechanism.
+    Begun(Mechanism),
+    /// It has said who it is, and has yet to show it.
+    Challenged {
+        mechanism: Mechanism,
+        exchange: Box<ServerExchange>,
+        principal: Principal,
+        expires_at: Option<SystemTime>,
+    },
+    /// Its access token was refused, and it has yet to acknowledge that.
+    Refused(Failed),
+}
+
+/// What a message leads to.
+pub(crate) enum Step {
+    Challenge(Bytes, Exchange),
+    Done {
+        message: Bytes,
+        principal: Principal,
+        /// When that expires by which the client logged in.
+        expires_at: Option<SystemTime>,
+    },
+}
+
+/// Why a login failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Failed {
+    /// What the client is told.
+    pub(crate) told: String,
+    /// What the log says.
+    pub(crate) reason: String,
+}
+
+impl From<String> for Failed {
+    fn from(told: String) -> Self {
+        Self { reason: told.clone(), told }
+    }
+}
+
+/// Whom a login may be of, beside those who are configured.
+pub(crate) struct Accounts<'a> {
+    /// A secret of the cluster.
+    pub(crate) secret: &'a str,
+    /// What the metadata knows of a user.
+    pub(crate) credentials: &'a dyn Fn(&str, Hash) -> Option<Credential>,
+    /// The delegation token that the message names, if there is one.
+    pub(crate) token: Option<KnownToken>,
+}
+
+impl Exchange {
+    pub(crate) fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Begun(mechanism) | Self::Challenged { mechanism, .. } => *mechanism,
+            Self::Refused(_) => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// Why the login can only fail, before the client has been told.
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        match self {
+            Self::Refused(failed) => Some(&failed.reason),
+            Self::Begun(_) | Self::Challenged { .. } => None,
+        }
+    }
+
+    /// The user as whom the client tries to log in with `message`.
+    pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
+        match self {
+            Self::Begun(Mechanism::Plain) => {
+                let user = message.split(|byte| *byte == 0).nth(1)?;
+                Some(String::from_utf8_lossy(user).into_owned())
+            }
+            Self::Begun(Mechanism::Scram(_)) => ClientFirst::parse(message).map(|first| first.user),
+            Self::Begun(Mechanism::OAuthBearer) => jwt::subject(&Presented::parse(message)?.token),
+            Self::Challenged { principal, .. } => Some(principal.name.to_string()),
+            Self::Refused(_) => None,
+        }
+    }
+
+    /// The delegation token by which the client tries to log in with `message`.
+    pub(crate) fn claimed_token(&self, message: &[u8]) -> Option<(Hash, String)> {
+        let Self::Begun(Mechanism::Scram(hash)) = self else { return None };
+        let first = ClientFirst::parse(message).filter(|first| first.by_token)?;
+        Some((*hash, first.user))
+    }
+
+    /// Takes a message of the client.
+    pub(crate) fn take(
+        self,
+        message: &[u8],
+        logins: &Logins,
+        accounts: Accounts<'_>,
+    ) -> Result<Step, Failed> {
+        match self {
+            Self::Begun(Mechanism::Plain) => plain(message, logins),
+            Self::Begun(Mechanism::OAuthBearer) => bearer(message, logins),
+            Self::Begun(Mechanism::Scram(hash)) => scram(hash, message, logins, accounts),
+            Self::Refused(failed) => Err(failed),
+            Self::Challenged { mechanism, exchange, principal, expires_at } => {
+                let message = exchange.finish(message).ok_or_else(|| invalid(mechanism))?;
+                Ok(Step::Done { message: message.into(), principal, expires_at })
+            }
+        }
+    }
+}
+
+/// Takes the first message of SCRAM.
+fn scram(hash: Hash, message: &[u8], logins: &Logins, accounts: Accounts<'_>) -> Result<Step, Failed> {
+    let mechanism = Mechanism::Scram(hash);
+    let first = ClientFirst::parse(message).ok_or_else(|| invalid(mechanism))?;
+    if !first.acts_as.is_empty() && first.acts_as != first.user {
+        return Err(other_user());
+    }
+    let user = first.user.clone();
+    let (principal, known, expires_at) = match accounts.token {
+        Some(token) => (token.owner, Some(token.credential), Some(token.expires_at)),
+        None if first.by_token => (Principal::user(&*user), None, None),
+        None => {
+            let known = (accounts.credentials)(&user, hash).or_else(|| logins.own(&user, hash));
+            (Principal::user(&*user), known, None)
+        }
+    };
+    let credential = known.unwrap_or_else(|| Credential {
+        salt: invented_salt(accounts.secret.as_bytes(), &user),
+        iterations: ITERATIONS_MIN,
+        stored_key: Vec::new(),
+        server_key: Vec::new(),
+    });
+    let exchange = Box::new(ServerExchange::new(hash, first, credential));
+    let challenge = Bytes::copy_from_slice(exchange.answer().as_bytes());
+    Ok(Step::Challenge(challenge, Exchange::Challenged { mechanism, exchange, principal, expires_at }))
+}
+
+/// Source: `PlainSaslServer` of Apache Kafka.
+fn plain(message: &[u8], logins: &Logins) -> Result<Step, Failed> {
+    let message = String::from_utf8_lossy(message);
+    let parts: Vec<&str> = message.splitn(4, '\0').collect();
+    let [acts_as, user, password] = parts[..] else {
+        let count = parts.len();
+        return Err(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}").into());
+    };
+    for (part, name) in [(user, "username"), (password, "password")] {
+        if part.is_empty() {
+            return Err(format!("Authentication failed: {name} not specified").into());
+        }
+    }
+    if !logins.has(user, password) {
+        return Err("Authentication failed: Invalid username or password".to_owned().into());
+    }
+    if !acts_as.is_empty() && acts_as != user {
+        return Err(other_user());
+    }
+    Ok(Step::Done { message: Bytes::new(), principal: Principal::user(user), expires_at: None })
+}
+
+/// Source: `OAuthBearerSaslServer` of Apache Kafka.
+fn bearer(message: &[u8], logins: &Logins) -> Result<Step, Failed> {
+    let mechanism = Mechanism::OAuthBearer;
+    let presented = Presented::parse(message).ok_or_else(|| invalid(mechanism))?;
+    let accepted = logins.access_tokens().ok_or_else(|| invalid(mechanism))?;
+    match accepted.check(&presented.token) {
+        Ok(token) if presented.acts_as.is_empty() || presented.acts_as == token.user => {
+            let (principal, expires_at) = (Principal::user(token.user), Some(token.expires_at));
+            Ok(Step::Done { message: Bytes::new(), principal, expires_at })
+        }
+        Ok(_) => Err(other_user()),
+        Err(refused) => {
+            let told = match refused.missing_scopes {
+                Some(scopes) => format!(r#"{{"status":"insufficient_scope", "scope":"[{scopes}]"}}"#),
+                None => r#"{"status":"invalid_token"}"#.to_owned(),
+            };
+            let answer = Bytes::copy_from_slice(told.as_bytes());
+            Ok(Step::Challenge(answer, Exchange::Refused(Failed { told, reason: refused.reason })))
+        }
+    }
+}
+
+fn other_user() -> Failed {
+    let reason = "Client requested an authorization id that is different from username";
+    format!("Authentication failed: {reason}").into()
+}
+
+fn invalid(mechanism: Mechanism) -> Failed {
+    let name = mechanism.name();
+    let reason = "Authentication failed during authentication due to invalid credentials with SASL mechanism";
+    format!("{reason} {name}").into()
+}

@@ -1,0 +1,102 @@
+//! Carries out the steps that a cluster's growth asks for, over the Kafka protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_client::admin::{ConfigChange, ConfigResource, PerItem};
+use milena_client::{Admin, ClientError, Refused};
+use milena_protocol::NodeId;
+
+use crate::cluster::observe::kafka::{ALL_REPLICAS, MIN_IN_SYNC_KEY, THROTTLED_KEYS};
+use crate::cluster::plan::scale_up::Step;
+use crate::cluster::validate::ValidatedCluster;
+
+/// The key of the log directories that take no new partitions.
+const CORDONED_KEY: &str = "cordoned.log.dirs";
+
+/// The keys of the bytes that a broker may spend a second on replicas that move.
+const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
+/// Yields what the cluster has against it; the next look plans anew.
+pub(crate) async fn take(
+    admin: &Admin,
+    cluster: &ValidatedCluster,
+    cluster_id: &str,
+    step: Option<&Step>,
+) -> Option<String> {
+    let step = step?;
+    let outcome = match step {
+        Step::AddVoter(voter) => {
+            tracing::info!(cluster = %cluster.key, node = %voter.id, "becomes a voter");
+            admin.add_raft_voter(cluster_id, voter).await
+        }
+        Step::RemoveVoter { id, directory } => {
+            tracing::info!(cluster = %cluster.key, node = %id, %directory, "votes no more");
+            admin.remove_raft_voter(cluster_id, (*id, *directory)).await
+        }
+        Step::SetMinInSync(count) => {
+            tracing::info!(cluster = %cluster.key, count, "set min.insync.replicas of all brokers");
+            let change = BTreeMap::from([(MIN_IN_SYNC_KEY.to_owned(), ConfigChange::Set(count.to_string()))]);
+            let outcomes =
+                admin.incremental_alter_configs(&[(ConfigResource::all_brokers(), change)], false).await;
+            outcomes.and_then(first_refusal)
+        }
+        Step::Unregister(id) => {
+            tracing::info!(cluster = %cluster.key, broker = %id, "has left, and is forgotten");
+            admin.unregister_broker(*id).await
+        }
+        Step::Cordon { brokers, on } => {
+            tracing::info!(cluster = %cluster.key, ?brokers, on, "cordon");
+            cordon(admin, brokers, *on).await
+        }
+        Step::Unthrottle(topics) => {
+            tracing::info!(cluster = %cluster.key, ?topics, "no move is throttled any more");
+            set_throttled(admin, topics.iter().map(String::as_str), &ConfigChange::Delete).await
+        }
+        Step::Move(assignments) => {
+            tracing::info!(cluster = %cluster.key, partitions = assignments.len(), "move replicas");
+            let topics: BTreeSet<_> = assignments.keys().map(|(topic, _)| topic.as_str()).collect();
+            match throttle(admin, cluster.move_rate, topics.into_iter()).await {
+                Ok(()) => admin.alter_reassignments(assignments).await.and_then(first_refusal),
+                refused => refused,
+            }
+        }
+    };
+    let error = outcome.err()?;
+    tracing::warn!(cluster = %cluster.key, %error, "the cluster refused a step of its growth");
+    Some(error.to_string())
+}
+
+/// Limits what moves of these topics may take, before they begin.
+async fn throttle(
+    admin: &Admin,
+    rate: Option<i64>,
+    topics: impl Iterator<Item = &str>,
+) -> Result<(), ClientError> {
+    let Some(rate) = rate else { return Ok(()) };
+    let rates = RATE_KEYS.map(|key| (key.to_owned(), ConfigChange::Set(rate.to_string())));
+    let changes = [(ConfigResource::all_brokers(), BTreeMap::from(rates))];
+    admin.incremental_alter_configs(&changes, false).await.and_then(first_refusal)?;
+    set_throttled(admin, topics, &ConfigChange::Set(ALL_REPLICAS.to_owned())).await
+}
+
+async fn set_throttled(
+    admin: &Admin,
+    topics: impl Iterator<Item = &str>,
+    change: &ConfigChange,
+) -> Result<(), ClientError> {
+    let keys = BTreeMap::from(THROTTLED_KEYS.map(|key| (key.to_owned(), change.clone())));
+    let changes: Vec<_> = topics.map(|topic| (ConfigResource::topic(topic), keys.clone())).collect();
+    admin.incremental_alter_configs(&changes, false).await.and_then(first_refusal)
+}
+
+fn first_refusal<K>(outcomes: PerItem<K, ()>) -> Result<(), ClientError> {
+    outcomes.into_values().collect::<Result<(), Refused>>().map_err(ClientError::from)
+}
+
+/// Has brokers take no new partitions, or take them again.
+async fn cordon(admin: &Admin, brokers: &[NodeId], on: bool) -> Result<(), ClientError> {
+    let change = if on { ConfigChange::Set("*".to_owned()) } else { ConfigChange::Delete };
+    let change = BTreeMap::from([(CORDONED_KEY.to_owned(), change)]);
+    let changes: Vec<_> = brokers.iter().map(|id| (ConfigResource::broker(*id), change.clone())).collect();
+    admin.incremental_alter_configs(&changes, false).await.and_then(first_refusal)
+}

@@ -1,0 +1,112 @@
+//! Goes on with a roll: pods are stopped through the Eviction API, so that rolls and node drains share one budget.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::Eviction;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
+use kube::api::PostParams;
+use kube::core::Status;
+use kube::{Api, ResourceExt};
+use thiserror::Error;
+
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::plan::roll::{self, Roll};
+use crate::cluster::{LOOK_AGAIN, LOOK_AGAIN_MIN};
+use crate::names::ClusterKey;
+use crate::operator::Operator;
+use crate::queue::Again;
+use crate::report::told;
+
+/// How soon an eviction that the budget forbade is tried again.
+const EVICTION_RETRY: Duration = Duration::from_secs(5);
+/// How long an eviction is waited for: the client asks again by itself where a budget forbids it, while the pass that
+/// would raise the budget waits.
+const EVICTION_PATIENCE: Duration = Duration::from_secs(3);
+/// An API server answers so when a budget forbids an eviction.
+const TOO_MANY_REQUESTS: u16 = 429;
+const NOT_FOUND: u16 = 404;
+const CONFLICT: u16 = 409;
+
+/// Why a pod could not be evicted, beside a budget that forbids it.
+#[derive(Debug, Error)]
+#[error("evict {pod}: {}", told(source))]
+pub(crate) struct EvictionError {
+    pod: String,
+    source: Box<kube::Error>,
+}
+
+/// Evicts the pods whose turn it is. After a change of the StatefulSet the next event comes from it.
+pub(crate) async fn roll_on(
+    operator: &Operator,
+    key: &ClusterKey,
+    observed: &ObservedCluster,
+    roll: Roll,
+    changed: bool,
+) -> Result<(Roll, Again), EvictionError> {
+    if changed || observed.stateful_sets.is_empty() {
+        return Ok((roll::applying(), Again::Never));
+    }
+    let Roll::Stop { pods } = &roll else { return Ok((roll, Again::Never)) };
+    if !observed.lets_go(key, pods) {
+        let message = format!("the disruption budget has yet to let go of {}", pods.join(", "));
+        return Ok((roll::rolling(message), Again::After(LOOK_AGAIN_MIN)));
+    }
+    let api: Api<Pod> = Api::namespaced(operator.client.clone(), &key.namespace);
+    for pod in pods {
+        let (params, body) = (PostParams::default(), eviction(observed, pod));
+        let evicted = api.create_subresource::<_, Status>("eviction", pod, &params, &body);
+        let evicted = tokio::time::timeout(EVICTION_PATIENCE, evicted).await;
+        let Ok(evicted) = evicted else { return Ok((forbidden(pod), Again::After(LOOK_AGAIN))) };
+        match evicted {
+            Ok(_) => tracing::info!(cluster = %key, pod, "evicted to bring in the changed spec"),
+            Err(kube::Error::Api(status)) if status.code == TOO_MANY_REQUESTS => {
+                return Ok((forbidden(pod), Again::After(EVICTION_RETRY)));
+            }
+            // It went already; another one may have come under its name.
+            Err(kube::Error::Api(status)) if [NOT_FOUND, CONFLICT].contains(&status.code) => {}
+            Err(source) => {
+                return Err(EvictionError { pod: pod.clone(), source: Box::new(source) });
+            }
+        }
+    }
+    Ok((roll, Again::Never))
+}
+
+/// The eviction of the pod `name` that was observed, and of none that has come in its place since.
+fn eviction(observed: &ObservedCluster, name: &str) -> Eviction {
+    let pod = observed.pods.values().find(|pod| pod.name_any() == name);
+    let preconditions = Preconditions { uid: pod.and_then(|pod| pod.uid()), ..Preconditions::default() };
+    Eviction {
+        metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
+        delete_options: Some(DeleteOptions {
+            preconditions: Some(preconditions),
+            ..DeleteOptions::default()
+        }),
+    }
+}
+
+fn forbidden(pod: &str) -> Roll {
+    roll::rolling(format!("the disruption budget does not let {pod} stop yet"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::names::Role;
+
+    #[test]
+    fn an_eviction_means_the_very_pod_that_was_observed() {
+        let pod = |id: i32| {
+            let name = format!("demo-broker-{id}");
+            let pod = json!({"metadata": {"name": name, "uid": format!("uid-{id}")}});
+            ((Role::Broker, id), serde_json::from_value::<Pod>(pod).unwrap().into())
+        };
+        let observed = ObservedCluster { pods: [pod(0), pod(1)].into(), ..ObservedCluster::default() };
+        let body = serde_json::to_value(eviction(&observed, "demo-broker-1")).unwrap();
+        assert_eq!(body["metadata"], json!({"name": "demo-broker-1"}));
+        assert_eq!(body["deleteOptions"]["preconditions"], json!({"uid": "uid-1"}));
+    }
+}

@@ -1,0 +1,62 @@
+//! Certificates of listeners that come from elsewhere: from an issuer of cert-manager, or from a Secret that somebody looks after.
+//! The pods mount these Secrets themselves, so that a new certificate needs no operator.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, Client};
+use serde_json::{Value, json};
+
+use super::plan::{AUTHORITY, CERTIFICATE, KEY};
+use crate::cluster::apply::ApplyError;
+use crate::cluster::validate::ValidatedCluster;
+use crate::crd::{IssuerRef, Listener};
+use crate::names::ClusterKey;
+
+/// What the Secrets say.
+#[derive(Debug, Default)]
+pub(crate) struct Others {
+    /// Certificates of their authorities, in PEM, for the clients.
+    pub(crate) authorities: String,
+    /// What is missing for pods to start with them.
+    pub(crate) missing: Option<String>,
+}
+
+/// The Secret with the certificate of a listener, where that comes from elsewhere.
+pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
+    let certificate = listener.certificate.as_ref().filter(|_| listener.tls)?;
+    Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
+}
+
+pub(crate) async fn look(client: &Client, cluster: &ValidatedCluster) -> Result<Others, ApplyError> {
+    let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.key.namespace);
+    let mut others = Others::default();
+    for name in cluster.listeners.iter().filter_map(|listener| secret(&cluster.key, listener)) {
+        let secret = api.get_opt(&name).await.map_err(|source| super::failed(&name, source))?;
+        let data = secret.and_then(|secret| secret.data).unwrap_or_default();
+        let lacks = |file: &&str| data.get(*file).is_none_or(|contents| contents.0.is_empty());
+        if let Some(file) = [CERTIFICATE, KEY].into_iter().find(lacks) {
+            others.missing.get_or_insert(format!("the Secret {name} has no {file} yet"));
+        }
+        if let Some(authority) = data.get(AUTHORITY).map(|contents| String::from_utf8_lossy(&contents.0)) {
+            others.authorities += authority.trim();
+            others.authorities.push('\n');
+        }
+    }
+    Ok(others)
+}
+
+/// What cert-manager is asked for.
+pub(crate) fn request(secret: &str, issuer: &IssuerRef, names: &[String]) -> Value {
+    let (addresses, hosts): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
+    let mut request = json!({"spec": {
+        "secretName": secret,
+        "issuerRef": issuer,
+        "privateKey": {"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
+        "usages": ["digital signature", "server auth"],
+    }});
+    for (field, names) in [("dnsNames", hosts), ("ipAddresses", addresses)] {
+        crate::cluster::resources::set(&mut request["spec"], field, json!(names));
+    }
+    request
+}

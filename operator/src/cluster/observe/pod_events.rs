@@ -1,0 +1,49 @@
+//! Why a StatefulSet has fewer pods than it should: a quota, or an admission that refuses them. Kubernetes says so in Events
+//! alone.
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::events::v1::Event;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
+
+use super::ObservedCluster;
+use crate::names::ClusterKey;
+use crate::report::told;
+
+/// The StatefulSets that lack pods.
+fn lacking(observed: &ObservedCluster) -> impl Iterator<Item = &StatefulSet> {
+    let lacks = |set: &&StatefulSet| {
+        let has = set.status.as_ref().map_or(0, |status| status.replicas);
+        set.spec.as_ref().and_then(|spec| spec.replicas).is_some_and(|wants| has < wants)
+    };
+    observed.stateful_sets.values().map(|set| &**set).filter(lacks)
+}
+
+/// Whether pods are missing that Kubernetes may refuse to create.
+pub(crate) fn is_possible(observed: &ObservedCluster) -> bool {
+    lacking(observed).next().is_some()
+}
+
+/// The newest refusal, in the words of Kubernetes.
+pub(crate) async fn reason(client: &Client, key: &ClusterKey, observed: &ObservedCluster) -> Option<String> {
+    let api: Api<Event> = Api::namespaced(client.clone(), &key.namespace);
+    for set in lacking(observed) {
+        let name = set.name_any();
+        let fields = format!("reason=FailedCreate,regarding.kind=StatefulSet,regarding.name={name}");
+        let events = match api.list(&ListParams::default().fields(&fields)).await {
+            Ok(events) => events.items,
+            Err(error) => {
+                tracing::warn!(cluster = %key, name, error = told(&error), "the Events of its pods are not to be had");
+                return None;
+            }
+        };
+        let own = events.into_iter().filter(|event| {
+            event.regarding.as_ref().is_some_and(|regarding| regarding.uid == set.metadata.uid)
+        });
+        let newest = own.max_by_key(|event| event.deprecated_last_timestamp.as_ref().map(|time| time.0));
+        if let Some(note) = newest.and_then(|event| event.note) {
+            return Some(note);
+        }
+    }
+    None
+}

@@ -1,0 +1,206 @@
+//! Where clients outside Kubernetes reach each broker: at a host that the spec names, else at the address that Kubernetes gave the
+//! broker's Service, or at the node that the broker runs on. All but [`show`] is pure.
+//!
+//! The addresses lie in a file beside the configuration, which brokers read again when it changes.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client, ResourceExt};
+use serde_json::{Value, json};
+
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::resources::Kind;
+use crate::cluster::resources::config::{ADDRESSES, listener_name};
+use crate::cluster::validate::ValidatedCluster;
+use crate::crd::{Listener, ListenerType};
+use crate::names::Role;
+use crate::report::told;
+
+/// On a pod: the addresses that its broker has been shown.
+const SHOWN_ANNOTATION: &str = "kafka.milena.dev/addresses";
+
+/// An address that clients outside are told.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Address {
+    /// None for the node that the broker runs on, which the broker finds out itself.
+    host: Option<String>,
+    /// Where it runs now.
+    node: Option<String>,
+    port: i64,
+}
+
+/// By broker and listener; none while Kubernetes has given no address.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Addresses(BTreeMap<(i32, String), Option<Address>>);
+
+impl Addresses {
+    pub(crate) fn of(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
+        let mut addresses = BTreeMap::new();
+        for listener in cluster.listeners.iter().filter(|listener| listener.is_outer()) {
+            for id in cluster.ids(Role::Broker) {
+                let service = cluster.key.outer_service(id, &listener.name);
+                let service = observed.objects.get(&(Kind::Service, service));
+                let node = observed.pods.get(&(Role::Broker, id)).and_then(|pod| node_of(pod));
+                let address = service.and_then(|service| address(listener, id, service, node));
+                addresses.insert((id, listener.name.clone()), address);
+            }
+        }
+        Self(addresses)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The file that brokers read.
+    pub(crate) fn file(&self) -> String {
+        let mut text = String::new();
+        for ((id, listener), address) in &self.0 {
+            let address = address.as_ref().map(|it| join(it.host.as_deref().unwrap_or_default(), it.port));
+            let _ = writeln!(text, "{id}.{}={}", listener_name(listener), address.unwrap_or_default());
+        }
+        text
+    }
+
+    /// What clients outside are told of a broker.
+    fn of_broker(&self, id: i32) -> String {
+        let known =
+            self.0.iter().filter(|((of, _), _)| *of == id).filter_map(|(_, address)| address.as_ref());
+        let shown = known.map(|it| join(it.host.as_deref().unwrap_or_default(), it.port));
+        shown.collect::<Vec<_>>().join(",")
+    }
+
+    /// The Services that have no address yet.
+    pub(crate) fn missing(&self, cluster: &ValidatedCluster) -> Vec<String> {
+        let missing = self.0.iter().filter(|(_, address)| address.is_none());
+        missing.map(|((id, listener), _)| cluster.key.outer_service(id, listener)).collect()
+    }
+
+    /// Names and addresses of one listener, or of all, without their ports.
+    pub(crate) fn hosts<'a>(&'a self, listener: Option<&'a str>) -> impl Iterator<Item = String> + 'a {
+        let of_listener = self.0.iter().filter(move |((_, name), _)| listener.is_none_or(|it| it == name));
+        of_listener.filter_map(|(_, address)| {
+            let address = address.as_ref()?;
+            address.host.clone().or_else(|| address.node.clone())
+        })
+    }
+
+    /// The addresses of a listener, in the order of the brokers.
+    pub(crate) fn of_listener(&self, name: &str) -> Vec<String> {
+        let of_listener = self.0.iter().filter(|((_, listener), _)| listener == name);
+        let address = |address: &Address| {
+            Some(join(address.host.as_deref().or(address.node.as_deref())?, address.port))
+        };
+        of_listener.filter_map(|(_, known)| address(known.as_ref()?)).collect()
+    }
+}
+
+fn address(listener: &Listener, id: i32, service: &Value, node: Option<String>) -> Option<Address> {
+    let named = listener.service.host_of(id);
+    match listener.kind {
+        ListenerType::ClusterIP => None,
+        ListenerType::TLSRoute => {
+            let port = listener.gateway.as_ref()?.port.into();
+            Some(Address { host: Some(named?), node: None, port })
+        }
+        ListenerType::NodePort => {
+            let port = service["spec"]["ports"][0]["nodePort"].as_i64()?;
+            Some(Address { host: named, node, port })
+        }
+        ListenerType::LoadBalancer => {
+            let given = &service["status"]["loadBalancer"]["ingress"][0];
+            let given = given["hostname"].as_str().or(given["ip"].as_str());
+            let host = named.or_else(|| given.map(str::to_owned))?;
+            Some(Address { host: Some(host), node: None, port: listener.port.into() })
+        }
+    }
+}
+
+fn node_of(pod: &Pod) -> Option<String> {
+    pod.status.as_ref()?.host_ip.clone()
+}
+
+fn join(host: &str, port: i64) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Has the kubelets look at a changed file of addresses at once: they do with every change of a pod, else within a minute or two.
+pub(crate) async fn show(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    addresses: &Addresses,
+) {
+    let config_map = observed.objects.get(&(Kind::ConfigMap, cluster.key.brokers()));
+    let file = config_map.and_then(|map| map["data"][ADDRESSES].as_str());
+    // Kubelets may have the former file until the operator has the new one.
+    if addresses.is_empty() || file != Some(&addresses.file()) {
+        return;
+    }
+    let api: Api<Pod> = Api::namespaced(client.clone(), &cluster.key.namespace);
+    for id in cluster.ids(Role::Broker) {
+        let Some(pod) = observed.pods.get(&(Role::Broker, id)) else { continue };
+        let shown = addresses.of_broker(id);
+        if shown.is_empty() || pod.annotations().get(SHOWN_ANNOTATION) == Some(&shown) {
+            continue;
+        }
+        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: shown}}});
+        let name = pod.name_any();
+        if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
+            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "its address comes later");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::validate::layout::Layout;
+    use crate::cluster::validate::validate;
+    use crate::crd::KafkaCluster;
+
+    fn addresses(listener: &str, service: Value) -> Addresses {
+        let spec = format!(
+            "{{brokers: 1, storage: {{size: 1Gi}}, listeners: [{{name: outer, port: 9094, {listener}}}]}}"
+        );
+        let cluster = KafkaCluster::new("demo", serde_saphyr::from_str(&spec).unwrap());
+        let cluster = validate(&cluster, "image", Layout::of_new(&[])).unwrap();
+        let pod: Pod = serde_json::from_value(json!({"status": {"hostIP": "10.0.0.7"}})).unwrap();
+        let observed = ObservedCluster {
+            objects: [((Kind::Service, "demo-broker-0-outer".to_owned()), service)].into(),
+            pods: [((Role::Broker, 0), pod.into())].into(),
+            ..ObservedCluster::default()
+        };
+        Addresses::of(&cluster, &observed)
+    }
+
+    #[test]
+    fn brokers_are_reached_where_kubernetes_says_or_the_spec() {
+        let node_port = || json!({"spec": {"ports": [{"nodePort": 30123}]}});
+        let given = |ingress| json!({"status": {"loadBalancer": {"ingress": [ingress]}}});
+        for (listener, service, file, shown) in [
+            ("type: NodePort", node_port(), "0.OUTER=:30123\n", "10.0.0.7:30123"),
+            ("type: NodePort, service: {host: k.org}", node_port(), "0.OUTER=k.org:30123\n", "k.org:30123"),
+            ("type: LoadBalancer", given(json!({"ip": "1.2.3.4"})), "0.OUTER=1.2.3.4:9094\n", "1.2.3.4:9094"),
+            ("type: LoadBalancer", given(json!({"ip": "::1"})), "0.OUTER=[::1]:9094\n", "[::1]:9094"),
+            ("type: LoadBalancer", given(json!({"hostname": "a.lb"})), "0.OUTER=a.lb:9094\n", "a.lb:9094"),
+            (
+                "type: LoadBalancer, service: {host: 'b-{id}.org'}",
+                json!({}),
+                "0.OUTER=b-0.org:9094\n",
+                "b-0.org:9094",
+            ),
+        ] {
+            let addresses = addresses(listener, service);
+            assert_eq!(addresses.file(), file);
+            assert_eq!(addresses.of_listener("outer"), [shown]);
+        }
+        let routed = "type: TLSRoute, tls: true, gateway: {name: g}, service: {host: 'b-{id}.org'}";
+        assert_eq!(addresses(routed, json!({})).file(), "0.OUTER=b-0.org:443\n");
+        let pending = addresses("type: LoadBalancer", json!({}));
+        assert_eq!((pending.file().as_str(), pending.of_listener("outer").len()), ("0.OUTER=\n", 0));
+    }
+}

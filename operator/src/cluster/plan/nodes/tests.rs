@@ -1,0 +1,102 @@
+//! Tables: what there is and what the cluster says -> the nodes that it needs.
+
+use milena_protocol::NodeId;
+
+use super::*;
+use crate::cluster::observe::kafka::{MetadataReplica, PartitionView};
+use crate::cluster::validate::layout::Layout;
+use crate::cluster::validate::validate;
+use crate::crd::KafkaCluster;
+
+const FIVE: Present = Present { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
+const THREE: Present = Present { pods: 3, volumes: 3, controllers: 0, combined: true, leaving_from: None };
+const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
+
+fn cluster(spec: &str) -> ValidatedCluster {
+    let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
+    validate(&KafkaCluster::new("demo", spec), "image", Layout::FIRST).unwrap()
+}
+
+/// A cluster with one partition, whose replicas are on these brokers.
+fn view(voters: &[i32], replicas: &[i32]) -> ClusterView {
+    let ids = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+    ClusterView {
+        voters: ids(voters).into_iter().map(|id| (id, MetadataReplica::default())).collect(),
+        partitions: vec![PartitionView { replicas: ids(replicas), ..PartitionView::default() }],
+        ..ClusterView::default()
+    }
+}
+
+fn brokers(spec: &str, present: Present, view: Option<&ClusterView>) -> i32 {
+    running(&cluster(spec), present, view).brokers
+}
+
+#[test]
+fn brokers_stay_for_as_long_as_they_have_replicas() {
+    for (replicas, pods) in [(&[0, 4][..], 5), (&[3], 4), (&[0, 1, 2], 3)] {
+        let view = view(&[0, 1, 2], replicas);
+        assert_eq!(brokers("brokers: 3", FIVE, Some(&view)), pods, "{replicas:?}");
+    }
+}
+
+#[test]
+fn a_cluster_of_three_shrinks_in_one_step() {
+    for (voters, replicas, pods) in
+        [(&[0, 1, 2][..], &[0][..], 3), (&[0, 1], &[0], 3), (&[0], &[1], 3), (&[0], &[0], 1)]
+    {
+        assert_eq!(
+            brokers("brokers: 1", THREE, Some(&view(voters, replicas))),
+            pods,
+            "{voters:?} {replicas:?}"
+        );
+    }
+    assert_eq!(
+        brokers("brokers: 2", THREE, Some(&view(&[0, 1], &[0]))),
+        3,
+        "broker 1 stays, but votes no more"
+    );
+    assert_eq!(brokers("brokers: 2", THREE, Some(&view(&[0], &[1]))), 2);
+}
+
+#[test]
+fn no_pod_goes_while_the_cluster_does_not_answer() {
+    assert_eq!(brokers("brokers: 3", FIVE, None), 5);
+    assert_eq!(brokers("brokers: 5", THREE, None), 5);
+    assert_eq!(brokers("brokers: 1", THREE, Some(&ClusterView::default())), 3, "the quorum has no leader");
+}
+
+#[test]
+fn a_pod_that_somebody_needs_comes_back() {
+    let late = view(&[0, 1, 2], &[4]);
+    let present = Present { volumes: 5, ..THREE };
+    assert_eq!(brokers("brokers: 3", present, Some(&late)), 5, "a topic was made there at the last moment");
+    assert_eq!(brokers("brokers: 3", THREE, Some(&late)), 3, "it was never one of ours");
+}
+
+#[test]
+fn controllers_stay_what_they_are_until_others_vote() {
+    let both = Present { controllers: 3, ..THREE };
+    let separate = Present { combined: false, ..both };
+    for (spec, present, voters, combined, dedicated) in [
+        ("brokers: 3", THREE, &[0, 1, 2][..], true, 0),
+        (DEDICATED, Present::default(), &[], false, 3),
+        (DEDICATED, THREE, &[0, 1, 2], true, 3),
+        (DEDICATED, both, &[0, 1000, 1001, 1002], true, 3),
+        (DEDICATED, both, &[1000, 1001, 1002], false, 3),
+        (DEDICATED, both, &[], true, 3),
+        ("brokers: 3", separate, &[1000, 1001, 1002], true, 3),
+        ("brokers: 3", both, &[0, 1, 2, 1001], true, 2),
+        ("brokers: 3", both, &[], true, 3),
+        ("brokers: 3", both, &[0, 1, 2], true, 0),
+    ] {
+        let nodes = running(&cluster(spec), present, Some(&view(voters, &[]))).controller_nodes;
+        assert_eq!(nodes, ControllerNodes { combined, dedicated }, "{spec} {voters:?}");
+    }
+}
+
+#[test]
+fn configuration_follows_the_spec_once_brokers_can_leave() {
+    let sized_for = |present| running(&cluster("brokers: 1"), present, Some(&view(&[0], &[2]))).sized_for;
+    assert_eq!(sized_for(THREE), 3);
+    assert_eq!(sized_for(Present { leaving_from: Some(1), ..THREE }), 1);
+}

@@ -1,0 +1,149 @@
+//! Tables: what the cluster says -> which brokers go, and what has to happen before.
+
+use serde_json::json;
+
+use super::*;
+use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
+use crate::cluster::observe::log_dirs::Disk;
+use crate::cluster::validate::layout::Layout;
+use crate::cluster::validate::validate;
+use crate::crd::KafkaCluster;
+use crate::names::Role;
+
+const FIVE: Present = Present { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
+
+fn cluster(brokers: i32) -> ValidatedCluster {
+    let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
+    let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
+    validate(&cluster, "image", Layout::FIRST).unwrap()
+}
+
+fn ids(ids: &[i32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+fn partition(topic: &str, replicas: &[i32]) -> PartitionView {
+    PartitionView {
+        topic: topic.to_owned(),
+        replicas: ids(replicas),
+        isr: ids(replicas),
+        ..Default::default()
+    }
+}
+
+fn view(brokers: i32, partitions: &[PartitionView]) -> ClusterView {
+    ClusterView {
+        brokers: (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect(),
+        partitions: partitions.to_vec(),
+        ..ClusterView::default()
+    }
+}
+
+fn pod(id: i32) -> PodView {
+    PodView {
+        id: NodeId(id),
+        role: Role::Broker,
+        name: format!("demo-broker-{id}"),
+        outdated: false,
+        ready: true,
+        running: true,
+        stopping: false,
+    }
+}
+
+#[test]
+fn replicas_move_to_brokers_that_stay_and_then_the_pods_go() {
+    let full = view(5, &[partition("a", &[0, 4, 1]), partition("b", &[3]), partition("c", &[0, 1, 2])]);
+    let Some(Departure::Going { step: Some(Step::Move(moves)), message }) =
+        plan(&cluster(3), &full, (&[], FIVE))
+    else {
+        panic!("nothing moves")
+    };
+    assert_eq!(message, "2 partitions have yet to leave brokers 3, 4");
+    assert_eq!(moves[&partition("a", &[]).key()], ids(&[0, 1, 2]));
+    assert!(moves[&partition("b", &[]).key()][0].0 < 3);
+    assert_eq!(moves.len(), 2);
+}
+
+#[test]
+fn a_broker_is_forgotten_once_it_has_neither_replicas_nor_a_pod() {
+    let mut empty = view(4, &[partition("a", &[0, 1, 2])]);
+    let step = |view: &ClusterView, pods: &[PodView]| match plan(&cluster(3), view, (pods, FIVE)) {
+        Some(Departure::Going { step, .. }) => step,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(step(&empty, &[]), None, "it still runs");
+    empty.brokers.insert(NodeId(3), BrokerView { rack: None, fenced: true });
+    assert_eq!(step(&empty, &[pod(3)]), None, "it may come back");
+    assert_eq!(step(&empty, &[]), Some(Step::Unregister(NodeId(3))));
+    empty.brokers.remove(&NodeId(3));
+    assert_eq!(plan(&cluster(3), &empty, (&[], FIVE)), None);
+}
+
+#[test]
+fn topics_with_too_many_replicas_hold_everything() {
+    let wide = view(5, &[partition("wide", &[0, 1, 2, 3]), partition("a", &[4])]);
+    let refusal = "wide: more replicas than the 3 brokers that would remain".to_owned();
+    assert_eq!(plan(&cluster(3), &wide, (&[], FIVE)), Some(Departure::Refused(refusal)));
+}
+
+#[test]
+fn topics_of_kafka_itself_get_fewer_replicas_with_fewer_brokers() {
+    let three = Present { pods: 3, volumes: 3, ..FIVE };
+    let mut view = view(3, &[partition("__consumer_offsets", &[1, 2, 0]), partition("a", &[2])]);
+    view.min_in_sync = Some(2);
+    let step = |view: &ClusterView| match plan(&cluster(1), view, (&[], three)) {
+        Some(Departure::Going { step, .. }) => step,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(step(&view), Some(Step::SetMinInSync(1)));
+    view.min_in_sync = Some(1);
+    let Some(Step::Move(moves)) = step(&view) else { panic!("nothing moves") };
+    assert!(moves.values().all(|replicas| *replicas == ids(&[0])), "{moves:?}");
+    assert_eq!(moves.len(), 2);
+}
+
+#[test]
+fn brokers_that_leave_stop_voting_before_they_stop() {
+    let three = Present { pods: 3, volumes: 3, ..FIVE };
+    let mut view = view(3, &[partition("a", &[0])]);
+    view.voters =
+        [0, 1, 2].map(|id| (NodeId(id), MetadataReplica { caught_up: true, ..Default::default() })).into();
+    let Some(Departure::Going { step, message }) = plan(&cluster(1), &view, (&[], three)) else {
+        panic!("nobody leaves")
+    };
+    assert_eq!(message, "node 1 stops voting");
+    assert!(matches!(step, Some(Step::RemoveVoter { id: NodeId(1), .. })), "{step:?}");
+}
+
+#[test]
+fn brokers_that_leave_take_no_new_partitions_until_they_are_empty() {
+    let disk = |is_cordoned| Disk { is_cordoned, free: Some(1 << 30), ..Disk::default() };
+    let full = |is_cordoned: bool, at: i32| {
+        let mut view = view(4, &[partition("a", &[at])]);
+        view.disks = (0..4).map(|id| (NodeId(id), disk(is_cordoned && id == 3))).collect();
+        view
+    };
+    let step = |view: &ClusterView| match plan(&cluster(3), view, (&[pod(3)], FIVE)) {
+        Some(Departure::Going { step, .. }) => step,
+        other => panic!("{other:?}"),
+    };
+    let cordon = |on| Some(Step::Cordon { brokers: ids(&[3]), on });
+    assert_eq!(step(&full(false, 3)), cordon(true));
+    assert!(matches!(step(&full(true, 3)), Some(Step::Move(_))));
+    assert_eq!(step(&full(true, 0)), cordon(false));
+    assert_eq!(step(&full(false, 0)), None, "its pod stops");
+    let stays = Present { leaving_from: Some(3), ..FIVE };
+    assert_eq!(take_back(&cluster(4), &full(true, 3), stays), cordon(false));
+    assert_eq!(take_back(&cluster(4), &full(true, 3), FIVE), None, "somebody else cordoned it");
+}
+
+#[test]
+fn disks_without_room_hold_everything() {
+    let mut view = view(4, &[partition("a", &[3])]);
+    let sizes = [(partition("a", &[]).key(), 5 << 30)].into();
+    view.disks = (0..3).map(|id| (NodeId(id), Disk { free: Some(1 << 30), ..Disk::default() })).collect();
+    view.disks.insert(NodeId(3), Disk { sizes, ..Disk::default() });
+    let refusal = "brokers 3 have 5.0 GiB of records, and the others room for 3.0 GiB".to_owned();
+    assert_eq!(plan(&cluster(3), &view, (&[], FIVE)), Some(Departure::Refused(refusal)));
+}

@@ -1,0 +1,194 @@
+//! What the nodes of a cluster speak with each other, and how a cluster that runs moves from plain text to TLS or back. Pure.
+//!
+//! | stage | a node accepts | and speaks |
+//! |---|---|---|
+//! | plain | plain text | plain text |
+//! | offered | both | plain text |
+//! | spoken | both | TLS |
+//! | required | TLS | TLS |
+//!
+//! Nodes of neighbouring stages understand each other. So each stage comes with an ordinary roll, and the next one once every
+//! pod has it. An annotation of the pods says where they are.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use super::roll::PodView;
+use crate::cluster::observe::ObservedCluster;
+
+/// On a pod: its stage, unless that is plain.
+pub(crate) const ENCRYPTION_ANNOTATION: &str = "kafka.milena.dev/encryption";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) enum Encryption {
+    #[default]
+    Plain,
+    Offered,
+    Spoken,
+    Required,
+}
+
+impl Encryption {
+    const ALL: [Self; 4] = [Self::Plain, Self::Offered, Self::Spoken, Self::Required];
+
+    /// What is written on the pods.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "plain",
+            Self::Offered => "offered",
+            Self::Spoken => "spoken",
+            Self::Required => "required",
+        }
+    }
+
+    fn of(annotations: Option<&BTreeMap<String, String>>) -> Self {
+        let name = annotations.and_then(|all| all.get(ENCRYPTION_ANNOTATION));
+        Self::ALL.into_iter().find(|stage| name.is_some_and(|name| name == stage.name())).unwrap_or_default()
+    }
+
+    pub(crate) fn of_pod(pod: &Pod) -> Self {
+        Self::of(Some(pod.annotations()))
+    }
+
+    /// Whether nodes have certificates.
+    pub(crate) fn has_certificates(self) -> bool {
+        self != Self::Plain
+    }
+
+    /// Whether nodes dial each other by TLS. The operator does as they do: all of them accept it then.
+    pub(crate) fn is_spoken(self) -> bool {
+        self >= Self::Spoken
+    }
+
+    /// The neighbour on the way to `target`.
+    fn toward(self, target: Self) -> Self {
+        let at = Self::ALL.iter().position(|stage| *stage == self).unwrap_or_default();
+        match self.cmp(&target) {
+            std::cmp::Ordering::Less => Self::ALL[at + 1],
+            std::cmp::Ordering::Equal => self,
+            std::cmp::Ordering::Greater => Self::ALL[at - 1],
+        }
+    }
+}
+
+/// The stage that the pods shall have now. `pods` is absent while Kubernetes has not seen the newest StatefulSets.
+pub(crate) fn now(target: Encryption, observed: &ObservedCluster, pods: Option<&[PodView]>) -> Encryption {
+    let of_set = |set: &std::sync::Arc<k8s_openapi::api::apps::v1::StatefulSet>| {
+        let template = set.spec.as_ref()?.template.metadata.as_ref();
+        Some(Encryption::of(template.and_then(|template| template.annotations.as_ref())))
+    };
+    let of_sets = observed.stateful_sets.values().filter_map(of_set);
+    let of_pods = observed.pods.values().map(|pod| Encryption::of_pod(pod));
+    // While a StatefulSet is made anew, its pods say it.
+    let stages: Vec<_> = match observed.stateful_sets.is_empty() {
+        false => of_sets.collect(),
+        true => of_pods.clone().collect(),
+    };
+    let distance = |stage: &Encryption| (*stage as i32 - target as i32).abs();
+    // An operator that was killed may have changed one of two StatefulSets.
+    let Some(present) = stages.into_iter().min_by_key(distance) else { return target };
+    // A single node speaks with nobody else.
+    if observed.nodes() <= 1 && observed.pods.len() <= 1 {
+        return target;
+    }
+    let count = i32::try_from(observed.pods.len()).unwrap_or(i32::MAX);
+    let have_it = !observed.stateful_sets.is_empty()
+        && observed.nodes() == count
+        && of_pods.into_iter().all(|stage| stage == present);
+    let is_settled = pods.is_some_and(|pods| pods.iter().all(|pod| !pod.outdated && pod.ready));
+    if have_it && is_settled { present.toward(target) } else { present }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use milena_protocol::NodeId;
+    use serde_json::json;
+
+    use super::Encryption::{Offered, Plain, Required, Spoken};
+    use super::*;
+    use crate::names::Role;
+
+    /// A cluster whose template has one stage, and whose pods have others.
+    fn observed(template: Encryption, pods: &[Encryption]) -> ObservedCluster {
+        let annotations = |stage: Encryption| match stage {
+            Plain => json!({}),
+            stage => json!({ENCRYPTION_ANNOTATION: stage.name()}),
+        };
+        let set = json!({"spec": {
+            "replicas": pods.len(),
+            "serviceName": "s",
+            "selector": {},
+            "template": {"metadata": {"annotations": annotations(template)}},
+        }});
+        let pod = |(id, stage): (i32, &Encryption)| {
+            let pod = json!({"metadata": {"name": id.to_string(), "annotations": annotations(*stage)}});
+            ((Role::Broker, id), Arc::new(serde_json::from_value(pod).unwrap()))
+        };
+        ObservedCluster {
+            stateful_sets: [(Role::Broker, Arc::new(serde_json::from_value(set).unwrap()))].into(),
+            pods: (0..).zip(pods).map(pod).collect(),
+            ..ObservedCluster::default()
+        }
+    }
+
+    fn ready(count: i32) -> Vec<PodView> {
+        let pod = |id| PodView {
+            id: NodeId(id),
+            role: Role::Broker,
+            name: id.to_string(),
+            outdated: false,
+            ready: true,
+            running: true,
+            stopping: false,
+        };
+        (0..count).map(pod).collect()
+    }
+
+    #[test]
+    fn clusters_move_by_neighbouring_stages() {
+        let steps = |target: Encryption, mut stage: Encryption| {
+            let mut steps = Vec::new();
+            while stage != target {
+                stage = now(target, &observed(stage, &[stage; 3]), Some(&ready(3)));
+                steps.push(stage);
+                assert!(steps.len() < 9);
+            }
+            steps
+        };
+        assert_eq!(steps(Required, Plain), [Offered, Spoken, Required]);
+        assert_eq!(steps(Plain, Required), [Spoken, Offered, Plain]);
+        assert_eq!(steps(Plain, Offered), [Plain]);
+    }
+
+    #[test]
+    fn a_stage_lasts_until_every_pod_has_it() {
+        let stage =
+            |pods: &[Encryption], views: Option<&[PodView]>| now(Required, &observed(Offered, pods), views);
+        assert_eq!(stage(&[Offered, Offered, Plain], Some(&ready(3))), Offered);
+        assert_eq!(stage(&[Offered; 3], None), Offered, "the StatefulSet is new");
+        let mut one_waits = ready(3);
+        one_waits[1].ready = false;
+        assert_eq!(stage(&[Offered; 3], Some(&one_waits)), Offered);
+        assert_eq!(stage(&[Offered; 3], Some(&ready(3))), Spoken);
+        let mut fewer = observed(Offered, &[Offered; 3]);
+        fewer.pods.pop_last();
+        assert_eq!(now(Required, &fewer, Some(&ready(2))), Offered, "a pod is missing");
+    }
+
+    #[test]
+    fn new_clusters_and_single_nodes_have_it_at_once() {
+        assert_eq!(now(Required, &ObservedCluster::default(), Some(&[])), Required);
+        assert_eq!(now(Required, &observed(Plain, &[Plain]), Some(&ready(1))), Required);
+    }
+
+    #[test]
+    fn pods_say_it_while_their_stateful_set_is_made_anew() {
+        let mut observed = observed(Spoken, &[Spoken; 3]);
+        observed.stateful_sets.clear();
+        assert_eq!(now(Required, &observed, Some(&ready(3))), Spoken);
+    }
+}

@@ -1,0 +1,60 @@
+//! Who may connect to the brokers, and how many of them may be stopped at once.
+
+use serde_json::{Value, json};
+
+use crate::cluster::validate::ValidatedCluster;
+use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
+
+/// Clients reach the listeners and everybody the metrics; the inner listeners are for peers and the operator. A policy that
+/// is switched off lets everything in: the operator may not delete it.
+pub(super) fn network(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Value {
+    let ingress = match cluster.network_policy.enabled {
+        true => ingress(cluster, role, operator_namespace),
+        false => vec![json!({})],
+    };
+    json!({"spec": {
+        "podSelector": {"matchLabels": cluster.key.selector(role)},
+        "policyTypes": ["Ingress"],
+        "ingress": ingress,
+    }})
+}
+
+fn ingress(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Vec<Value> {
+    let mut open: Vec<_> = match role {
+        Role::Broker => cluster.listeners.iter().map(|listener| port(listener.port)).collect(),
+        Role::Controller => Vec::new(),
+    };
+    open.push(port(HTTP_PORT));
+    open.extend((role == Role::Broker && cluster.console.is_some()).then(|| port(CONSOLE_PORT)));
+    open.extend(cluster.network_policy.ports.iter().copied().map(port));
+    let peers: Vec<_> = Role::ALL
+        .into_iter()
+        .map(|role| json!({"podSelector": {"matchLabels": cluster.key.selector(role)}}))
+        .collect();
+    let mut ingress = vec![
+        json!({"ports": open}),
+        json!({"from": peers, "ports": [port(REPLICATION_PORT), port(cluster.layout.controller_port)]}),
+    ];
+    if role == Role::Broker {
+        let operator = json!({
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": operator_namespace}},
+            "podSelector": {"matchLabels": {COMPONENT_LABEL: "operator"}},
+        });
+        ingress.push(json!({"from": [operator], "ports": [port(REPLICATION_PORT)]}));
+    }
+    ingress
+}
+
+/// How many healthy pods may be stopped by whom it may concern. One that is not healthy anyway may always be evicted, so
+/// that it cannot block a drain.
+pub(super) fn disruption_budget(key: &ClusterKey, role: Role, unavailable_max: usize) -> Value {
+    json!({"spec": {
+        "maxUnavailable": unavailable_max,
+        "unhealthyPodEvictionPolicy": "AlwaysAllow",
+        "selector": {"matchLabels": key.selector(role)},
+    }})
+}
+
+fn port(number: i32) -> Value {
+    json!({"port": number, "protocol": "TCP"})
+}

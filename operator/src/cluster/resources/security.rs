@@ -1,0 +1,140 @@
+//! The keys, volumes and requests that secure the nodes: what listeners speak, who logs in how, who may do what.
+//!
+//! A cluster whose nodes and listeners speak plain text has none of it.
+
+use serde_json::{Value, json};
+
+use super::config::listener_name;
+use crate::ca::node_user;
+use crate::cluster::certificates::{VOLUME, names, provided};
+use crate::cluster::plan::external_access::Addresses;
+use crate::cluster::plan::tls_migration::Encryption;
+use crate::cluster::validate::ValidatedCluster;
+use crate::crd::{AuthenticationType, Listener};
+use crate::names::{MANAGER, Role};
+
+/// Where the certificates of the nodes are mounted.
+const FOLDER: &str = "/etc/milena-certificates";
+/// Listeners that only nodes and the operator reach.
+const INNER: [&str; 2] = ["REPLICATION", "CONTROLLER"];
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// What each listener speaks, as `listener.security.protocol.map` has it.
+pub(super) fn protocols(cluster: &ValidatedCluster) -> String {
+    let inner = if cluster.encryption.is_spoken() { "SSL" } else { "PLAINTEXT" };
+    let mut protocols: Vec<_> = INNER.iter().map(|name| format!("{name}:{inner}")).collect();
+    protocols
+        .extend(cluster.listeners.iter().map(|it| format!("{}:{}", listener_name(&it.name), protocol(it))));
+    protocols.join(",")
+}
+
+fn protocol(listener: &Listener) -> &'static str {
+    let has_login = authentication(listener) == Some(AuthenticationType::ScramSha512);
+    match (listener.tls, has_login) {
+        (false, false) => "PLAINTEXT",
+        (true, false) => "SSL",
+        (false, true) => "SASL_PLAINTEXT",
+        (true, true) => "SASL_SSL",
+    }
+}
+
+fn authentication(listener: &Listener) -> Option<AuthenticationType> {
+    listener.authentication.as_ref().map(|authentication| authentication.kind)
+}
+
+fn folder_of(listener: &Listener) -> String {
+    format!("{FOLDER}-{}", listener.name)
+}
+
+/// The keys beside the protocols.
+pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
+    let mut keys = Vec::new();
+    let mut set = |name: String, value: &str| keys.push((name, value.to_owned()));
+    if cluster.has_certificates(role) {
+        for store in ["keystore", "truststore"] {
+            set(format!("ssl.{store}.location"), FOLDER);
+            set(format!("ssl.{store}.type"), "PEM");
+        }
+        // Names come and go with brokers, load balancers and issuers.
+        set("ssl.allow.dn.changes".to_owned(), "true");
+        set("ssl.allow.san.changes".to_owned(), "true");
+    }
+    if cluster.encryption.has_certificates() {
+        for listener in INNER.map(str::to_lowercase) {
+            set(format!("listener.name.{listener}.ssl.client.auth"), "required");
+            // Nodes dial each other by address. That they are nodes follows from their certificates.
+            set(format!("listener.name.{listener}.ssl.endpoint.identification.algorithm"), "");
+        }
+    }
+    if matches!(cluster.encryption, Encryption::Offered | Encryption::Spoken) {
+        set("tls.optional.listeners".to_owned(), &INNER.join(","));
+    }
+    for listener in cluster.listeners.iter().filter(|_| role == Role::Broker) {
+        let prefix = format!("listener.name.{}", listener.name);
+        match authentication(listener) {
+            Some(AuthenticationType::Tls) => set(format!("{prefix}.ssl.client.auth"), "required"),
+            Some(AuthenticationType::ScramSha512) => {
+                set(format!("{prefix}.sasl.enabled.mechanisms"), "SCRAM-SHA-512");
+            }
+            None => {}
+        }
+        if provided::secret(&cluster.key, listener).is_some() {
+            set(format!("{prefix}.ssl.keystore.location"), &folder_of(listener));
+        }
+    }
+    if let Some(super_users) =
+        cluster.super_users.as_ref().filter(|_| cluster.encryption == Encryption::Required)
+    {
+        let own = [&cluster.key.name, MANAGER].map(node_user);
+        let users: Vec<_> =
+            own.into_iter().chain(super_users.iter().map(|user| format!("User:{user}"))).collect();
+        set("authorizer.class.name".to_owned(), AUTHORIZER);
+        set("super.users".to_owned(), &users.join(";"));
+    }
+    keys
+}
+
+/// Key and file of the configuration of clients in the pods of brokers: whoever may run commands there is a super user.
+pub(super) const CLIENT: &str = "client.properties";
+
+/// The file of [`CLIENT`], where brokers speak TLS with each other.
+pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
+    let lines = [
+        "security.protocol=SSL".to_owned(),
+        format!("ssl.keystore.location={FOLDER}"),
+        format!("ssl.truststore.location={FOLDER}"),
+        "ssl.endpoint.identification.algorithm=\n".to_owned(),
+    ];
+    cluster.encryption.is_spoken().then(|| lines.join("\n"))
+}
+
+/// The volumes with certificates, and where they are mounted.
+pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Value)> {
+    let volume = |name: &str, secret: String, path: &str| {
+        let mount = json!({"name": name, "mountPath": path, "readOnly": true});
+        (json!({"name": name, "secret": {"secretName": secret}}), mount)
+    };
+    let mut volumes = Vec::new();
+    if cluster.has_certificates(role) {
+        volumes.push(volume(VOLUME, cluster.key.pods(role), FOLDER));
+    }
+    for listener in cluster.listeners.iter().filter(|_| role == Role::Broker) {
+        let secret = provided::secret(&cluster.key, listener);
+        let name = format!("{VOLUME}-{}", listener.name);
+        volumes.extend(secret.map(|secret| volume(&name, secret, &folder_of(listener))));
+    }
+    volumes
+}
+
+/// What cert-manager is asked for, by name.
+pub(super) fn requests(cluster: &ValidatedCluster, addresses: &Addresses) -> Vec<(String, Value)> {
+    let request = |listener: &Listener| {
+        let issuer = listener.certificate.as_ref()?.issuer_ref.as_ref()?;
+        let secret = provided::secret(&cluster.key, listener)?;
+        let names = names::of_listener(cluster, &listener.name, addresses);
+        // Load balancers get their addresses later.
+        let request = provided::request(&secret, issuer, &names);
+        (!names.is_empty()).then(|| (cluster.key.listener(&listener.name), request))
+    };
+    cluster.listeners.iter().filter_map(request).collect()
+}

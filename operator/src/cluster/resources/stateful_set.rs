@@ -1,0 +1,319 @@
+//! The StatefulSets: one of the brokers, one of the controllers where they are dedicated.
+//!
+//! Pods start in parallel (in order, a quorum would wait for itself) and are replaced by the operator alone
+//! (`OnDelete`), which knows when a broker may stop. Neither selector nor claims carry anything that changes with a version.
+
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use super::config::{FILE, listener_name, mount_path};
+use super::{CONTAINER, Surroundings, console, security};
+use crate::cluster::plan::tls_migration::ENCRYPTION_ANNOTATION;
+use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::layout::CONTROLLER_PORT_ANNOTATION;
+use crate::crd::ListenerType;
+use crate::names::{
+    CLUSTER_ID_ANNOTATION, HTTP_PORT, INITIAL_CONTROLLERS_ANNOTATION, REPLICATION_PORT, Role, ZONE_LABEL,
+    volume_name,
+};
+
+/// User and group of the brokers.
+const USER: i64 = 10001;
+/// How long a broker may take to stop in order.
+const GRACE_SECONDS: i64 = 60;
+/// How long a broker that stops goes on answering: kube-proxy learns of a deleted pod when the broker does.
+const LINGER_MS: u32 = 1000;
+/// Where the configuration is mounted.
+pub(super) const CONFIG_FOLDER: &str = "/etc/milena";
+/// The pods' annotation that makes a change of the configuration a new revision.
+const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
+
+/// The variable in which Kubernetes puts the pod's ordinal, which is the node id.
+const NODE_ID: &str = "$(KAFKA_NODE_ID)";
+
+pub(super) fn stateful_set(
+    cluster: &ValidatedCluster,
+    role: Role,
+    around: Surroundings<'_>,
+    config_hash: &str,
+) -> Value {
+    let when_deleted = if cluster.delete_claims { "Delete" } else { "Retain" };
+    let mut set = json!({"spec": {
+        "replicas": cluster.replicas(role),
+        "serviceName": cluster.key.headless_service(role),
+        "podManagementPolicy": "Parallel",
+        "updateStrategy": {"type": "OnDelete"},
+        "persistentVolumeClaimRetentionPolicy": {"whenDeleted": when_deleted, "whenScaled": "Retain"},
+        "selector": {"matchLabels": cluster.key.selector(role)},
+        "template": {
+            "metadata": pod_metadata(cluster, role, config_hash),
+            "spec": pod(cluster, role, around),
+        },
+    }});
+    let storage = cluster.storage_of(role);
+    if storage.ephemeral {
+        let port = cluster.layout.controller_port.to_string();
+        set["metadata"] = json!({"annotations": {CONTROLLER_PORT_ANNOTATION: port}});
+    } else {
+        let claims = (0..storage.volumes).map(|volume| claim(cluster, role, around, volume));
+        set["spec"]["volumeClaimTemplates"] = claims.collect();
+    }
+    if role.first_id() > 0 {
+        set["spec"]["ordinals"] = json!({"start": role.first_id()});
+    }
+    set
+}
+
+/// The spec's labels and annotations beside ours; ours win.
+fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Value {
+    let mut labels = cluster.template.labels.clone();
+    labels.extend(cluster.key.labels(role));
+    let mut annotations = cluster.template.annotations.clone();
+    annotations.insert(CONFIG_ANNOTATION.to_owned(), config_hash.to_owned());
+    if cluster.encryption.has_certificates() {
+        annotations.insert(ENCRYPTION_ANNOTATION.to_owned(), cluster.encryption.name().to_owned());
+    }
+    json!({"labels": labels, "annotations": annotations})
+}
+
+fn pod(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Value {
+    let template = &cluster.template;
+    let mut pod = json!({
+        "serviceAccountName": cluster.key.brokers(),
+        "automountServiceAccountToken": false,
+        "enableServiceLinks": false,
+        "terminationGracePeriodSeconds": template.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS),
+        "securityContext": security_context(cluster),
+        "containers": [container(cluster, role, around)],
+        "volumes": together(volumes(cluster, role), &template.volumes),
+    });
+    set(&mut pod, "priorityClassName", json!(template.priority_class_name));
+    set(&mut pod, "imagePullSecrets", json!(cluster.image_pull_secrets));
+    set(&mut pod, "affinity", affinity(cluster, role));
+    set(&mut pod, "nodeSelector", json!(template.node_selector));
+    set(&mut pod, "tolerations", json!(template.tolerations));
+    set(&mut pod, "topologySpreadConstraints", spread(cluster, role));
+    pod
+}
+
+/// Whether there is to be one pod of a role.
+fn is_alone(cluster: &ValidatedCluster, role: Role) -> bool {
+    let count = if role == Role::Broker { cluster.sized_for } else { cluster.replicas(role) };
+    count < 2
+}
+
+/// Nodes of their own, where the spec says nothing else and the nodes suffice.
+fn affinity(cluster: &ValidatedCluster, role: Role) -> Value {
+    if cluster.template.affinity.is_some() || is_alone(cluster, role) {
+        return json!(cluster.template.affinity);
+    }
+    let term = json!({
+        "topologyKey": "kubernetes.io/hostname",
+        "labelSelector": {"matchLabels": cluster.key.selector(role)},
+    });
+    json!({"podAntiAffinity": {
+        "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": term}],
+    }})
+}
+
+/// Evenly over zones, where the spec says nothing else and the nodes are in any.
+fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
+    let constraints = &cluster.template.topology_spread_constraints;
+    if !constraints.is_empty() || is_alone(cluster, role) {
+        return json!(constraints);
+    }
+    json!([{
+        "maxSkew": 1,
+        "topologyKey": ZONE_LABEL,
+        "whenUnsatisfiable": "ScheduleAnyway",
+        "labelSelector": {"matchLabels": cluster.key.selector(role)},
+    }])
+}
+
+fn container(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Value {
+    let mut container = json!({
+        "name": CONTAINER,
+        "image": cluster.image,
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["/usr/bin/milena-broker"],
+        "args": [format!("{CONFIG_FOLDER}/{FILE}")],
+        "env": environment(cluster, role, around),
+        "ports": ports(cluster, role),
+        "livenessProbe": probe("/livez", 10, 6),
+        "readinessProbe": probe("/readyz", 1, 1),
+        "securityContext": {
+            "allowPrivilegeEscalation": false,
+            "readOnlyRootFilesystem": true,
+            "capabilities": {"drop": ["ALL"]},
+        },
+        "volumeMounts": together(mounts(cluster, role), &cluster.template.volume_mounts),
+    });
+    set(&mut container, "resources", resources(cluster, role));
+    container
+}
+
+fn mounts(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
+    let data = |volume| json!({"name": volume_name(volume), "mountPath": mount_path(volume)});
+    let mut mounts: Vec<_> = (0..cluster.storage_of(role).volumes).map(data).collect();
+    mounts.push(json!({"name": "config", "mountPath": CONFIG_FOLDER, "readOnly": true}));
+    mounts.extend(security::volumes(cluster, role).into_iter().map(|(_, mount)| mount));
+    mounts
+}
+
+/// The volumes that are no claims.
+fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
+    let storage = cluster.storage_of(role);
+    let mut volumes = vec![json!({"name": "config", "configMap": {"name": cluster.key.pods(role)}})];
+    let empty = |volume| json!({"name": volume_name(volume), "emptyDir": {"sizeLimit": storage.size}});
+    volumes.extend((0..storage.volumes).filter(|_| storage.ephemeral).map(empty));
+    volumes.extend(security::volumes(cluster, role).into_iter().map(|(volume, _)| volume));
+    volumes
+}
+
+/// Without a request for memory, a node that runs short of it would evict the brokers first.
+fn resources(cluster: &ValidatedCluster, role: Role) -> Value {
+    let of_controllers = || cluster.controllers.as_ref().and_then(|it| it.resources.as_ref());
+    let (wanted, processor, memory) = match role {
+        Role::Broker => (cluster.resources.as_ref(), "100m", "512Mi"),
+        Role::Controller => (of_controllers(), "50m", "128Mi"),
+    };
+    match wanted {
+        None if !cluster.layout.is_first => json!({"requests": {"cpu": processor, "memory": memory}}),
+        wanted => json!(wanted),
+    }
+}
+
+/// What differs from pod to pod: Kubernetes puts the ordinal into the addresses.
+fn environment(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Value {
+    let label = |name: &str| json!({"fieldRef": {"apiVersion": "v1", "fieldPath": format!("metadata.labels['{name}']")}});
+    let value = |name: &str, value: String| json!({"name": name, "value": value});
+    let mut variables = vec![
+        json!({"name": "KAFKA_NODE_ID", "valueFrom": label("apps.kubernetes.io/pod-index")}),
+        json!({"name": "POD_IP", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "status.podIP"}}}),
+        value("KAFKA_ADVERTISED_LISTENERS", advertised(cluster, role).join(",")),
+        value("CLUSTER_ID", around.cluster_id.to_owned()),
+    ];
+    if role == Role::Broker {
+        variables.push(json!({"name": "KAFKA_BROKER_RACK", "valueFrom": label(ZONE_LABEL)}));
+        variables.push(value("MILENA_LINGER_MS", LINGER_MS.to_string()));
+        variables.extend(console::variables(cluster));
+    }
+    if role == Role::Broker && cluster.listeners.iter().any(|it| it.kind == ListenerType::NodePort) {
+        let host = json!({"fieldRef": {"apiVersion": "v1", "fieldPath": "status.hostIP"}});
+        variables.insert(2, json!({"name": "HOST_IP", "valueFrom": host}));
+    }
+    if role == Role::Broker && (!cluster.layout.is_first || cluster.encryption.is_spoken()) {
+        variables.push(value("MILENA_BROKERS", format!("localhost:{REPLICATION_PORT}")));
+    }
+    if role == Role::Broker && cluster.encryption.is_spoken() {
+        variables.push(value("MILENA_CLIENT_CONFIG", format!("{CONFIG_FOLDER}/{}", security::CLIENT)));
+    }
+    variables.push(value("MILENA_HTTP_LISTEN", format!("0.0.0.0:{HTTP_PORT}")));
+    variables.push(value("MILENA_LOG_FORMAT", "json".to_owned()));
+    together(variables, &cluster.template.env)
+}
+
+/// Ours, and the spec's. The API server refuses one name for two things.
+fn together<T: Serialize>(mut ours: Vec<Value>, theirs: &[T]) -> Value {
+    ours.extend(theirs.iter().map(|item| json!(item)));
+    Value::Array(ours)
+}
+
+/// Clients are told the Service of the broker, other brokers its present address: they need no DNS, which would lead to the old
+/// address for a while, and the controller can tell by a refused connection that the process is gone.
+fn advertised(cluster: &ValidatedCluster, role: Role) -> Vec<String> {
+    let mut advertised = Vec::new();
+    if role == Role::Broker {
+        advertised.push(format!("REPLICATION://[$(POD_IP)]:{REPLICATION_PORT}"));
+        let service = cluster.key.service_host(&cluster.key.broker(NODE_ID));
+        for listener in &cluster.listeners {
+            // Where the port is one of the node, so is the address; the file of addresses has the port.
+            let is_at_node = listener.kind == ListenerType::NodePort;
+            let host = if is_at_node { "[$(HOST_IP)]" } else { service.as_str() };
+            advertised.push(format!("{}://{host}:{}", listener_name(&listener.name), listener.port));
+        }
+    }
+    if cluster.is_controller(role) {
+        let host = cluster.controller_host(role, NODE_ID);
+        advertised.push(format!("CONTROLLER://{host}:{}", cluster.layout.controller_port));
+    }
+    advertised
+}
+
+fn ports(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
+    let mut ports = vec![("http", HTTP_PORT)];
+    if role == Role::Broker {
+        ports.push(("replication", REPLICATION_PORT));
+    }
+    if cluster.is_controller(role) {
+        ports.push(("controller", cluster.layout.controller_port));
+    }
+    if role == Role::Broker {
+        ports.extend(cluster.listeners.iter().map(|listener| (listener.name.as_str(), listener.port)));
+    }
+    let port = |(name, number)| json!({"name": name, "containerPort": number, "protocol": "TCP"});
+    ports.into_iter().map(port).collect()
+}
+
+fn probe(path: &str, period_seconds: i32, failures_max: i32) -> Value {
+    json!({
+        "httpGet": {"path": path, "port": "http"},
+        "periodSeconds": period_seconds,
+        "timeoutSeconds": 5,
+        "failureThreshold": failures_max,
+    })
+}
+
+fn security_context(cluster: &ValidatedCluster) -> Value {
+    match &cluster.template.security_context {
+        Some(context) => json!(context),
+        None => json!({
+            "runAsNonRoot": true,
+            "runAsUser": USER,
+            "runAsGroup": USER,
+            "fsGroup": USER,
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+        }),
+    }
+}
+
+/// The volume tells which cluster it belongs to, and what its quorum began with, to whoever takes it up later.
+fn claim(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>, volume: i32) -> Value {
+    let template = &around.templates[&role];
+    let mut spec = json!({
+        "accessModes": ["ReadWriteOnce"],
+        "resources": {"requests": {"storage": template.size}},
+    });
+    set(&mut spec, "storageClassName", json!(template.class));
+    let mut annotations = json!({CLUSTER_ID_ANNOTATION: around.cluster_id});
+    if template.initial_controllers > 1 {
+        annotations[INITIAL_CONTROLLERS_ANNOTATION] = json!(template.initial_controllers.to_string());
+    }
+    let is_first = cluster.layout.is_first;
+    if !is_first {
+        annotations[CONTROLLER_PORT_ANNOTATION] = json!(cluster.layout.controller_port.to_string());
+    }
+    let labels = if is_first { cluster.key.labels(role) } else { cluster.key.claim_labels(role) };
+    json!({
+        "metadata": {
+            "name": volume_name(volume),
+            "labels": labels,
+            "annotations": annotations,
+        },
+        "spec": spec,
+    })
+}
+
+/// Sets a field that is not empty: an empty one would be applied, kept by nobody, and differ for ever.
+pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
+    let is_empty = match &value {
+        Value::Null => true,
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields == &Map::new(),
+        _ => false,
+    };
+    if !is_empty {
+        object[field] = value;
+    }
+}

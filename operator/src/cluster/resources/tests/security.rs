@@ -1,0 +1,146 @@
+//! What secures a cluster: the three lines that close it, certificates from elsewhere, the way from plain text to TLS.
+
+use super::*;
+use crate::cluster::plan::tls_migration::Encryption;
+
+/// Lines of a broker's file, of those that concern security.
+fn keys(cluster: &ValidatedCluster) -> Vec<String> {
+    let properties = properties(&build_alone(cluster));
+    let is_security = |line: &&str| {
+        ["ssl", "sasl", "security", "super", "authorizer", "tls"].iter().any(|word| line.contains(word))
+    };
+    properties.lines().filter(is_security).map(str::to_owned).collect()
+}
+
+const STORES: [&str; 6] = [
+    "ssl.allow.dn.changes=true",
+    "ssl.allow.san.changes=true",
+    "ssl.keystore.location=/etc/milena-certificates",
+    "ssl.keystore.type=PEM",
+    "ssl.truststore.location=/etc/milena-certificates",
+    "ssl.truststore.type=PEM",
+];
+const INNER: [&str; 4] = [
+    "listener.name.controller.ssl.client.auth=required",
+    "listener.name.controller.ssl.endpoint.identification.algorithm=",
+    "listener.name.replication.ssl.client.auth=required",
+    "listener.name.replication.ssl.endpoint.identification.algorithm=",
+];
+
+#[test]
+fn three_lines_close_a_cluster() {
+    let closed = cluster(
+        "listeners: [{name: tls, port: 9093, tls: true, authentication: {type: tls}}, \
+                     {name: word, port: 9094, tls: true, authentication: {type: scram-sha-512}}], \
+         authorization: {type: simple, superUsers: [CN=root, admin]}",
+    );
+    let mut expected = vec![
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "listener.name.tls.ssl.client.auth=required",
+        "listener.name.word.sasl.enabled.mechanisms=SCRAM-SHA-512",
+        "listener.security.protocol.map=REPLICATION:SSL,CONTROLLER:SSL,TLS:SSL,WORD:SASL_SSL",
+        "super.users=User:CN=demo,O=kafka.milena.dev;User:CN=milena-operator,O=kafka.milena.dev;User:CN=root;User:admin",
+    ];
+    expected.extend(STORES.iter().chain(&INNER));
+    expected.sort_unstable();
+    assert_eq!(keys(&closed), expected);
+}
+
+#[test]
+fn nodes_get_from_plain_text_to_tls_without_losing_each_other() {
+    let stage = |encryption| {
+        let spec = cluster("authorization: {type: simple}");
+        let keys = keys(&ValidatedCluster { encryption, ..spec });
+        let find =
+            |name: &str| keys.iter().find_map(|line| line.strip_prefix(name)).unwrap_or_default().to_owned();
+        (
+            find("listener.security.protocol.map="),
+            find("tls.optional.listeners="),
+            find("super.users=").is_empty(),
+        )
+    };
+    let both = "REPLICATION,CONTROLLER".to_owned();
+    let (plain, tls) = ("PLAINTEXT", "SSL");
+    for (encryption, protocol, optional, is_open) in [
+        (Encryption::Plain, plain, "", true),
+        (Encryption::Offered, plain, &*both, true),
+        (Encryption::Spoken, tls, &*both, true),
+        (Encryption::Required, tls, "", false),
+    ] {
+        let map = format!("REPLICATION:{protocol},CONTROLLER:{protocol},PLAIN:PLAINTEXT");
+        assert_eq!(stage(encryption), (map, optional.to_owned(), is_open), "{encryption:?}");
+    }
+}
+
+#[test]
+fn certificates_are_mounted_as_folders_and_their_pods_say_so() {
+    let built = built("controllers: {storage: {size: 1Gi}}");
+    for set in ["demo-broker", "demo-controller"] {
+        let template = &find(&built, Kind::StatefulSet, set)["spec"]["template"];
+        let spec = &template["spec"];
+        let volume = json!({"name": "certificates", "secret": {"secretName": set}});
+        assert!(spec["volumes"].as_array().unwrap().contains(&volume), "{spec}");
+        let mounts = spec["containers"][0]["volumeMounts"].as_array().unwrap();
+        let mount =
+            json!({"name": "certificates", "mountPath": "/etc/milena-certificates", "readOnly": true});
+        assert!(mounts.contains(&mount), "no subPath: {mounts:?}");
+        assert_eq!(template["metadata"]["annotations"]["kafka.milena.dev/encryption"], "required");
+    }
+}
+
+#[test]
+fn a_listener_can_have_a_certificate_from_elsewhere() {
+    let listener = "listeners: [{name: outer, port: 9094, tls: true, alternativeNames: [kafka.example.org]";
+    let own = built(&format!("{listener}, certificate: {{secretName: mine}}}}]"));
+    let key = "listener.name.outer.ssl.keystore.location=/etc/milena-certificates-outer";
+    assert!(properties(&own).lines().any(|line| line == key));
+    let issued = built(&format!("{listener}, certificate: {{issuerRef: {{name: company}}}}}}]"));
+    let request = &find(&issued, Kind::Certificate, "demo-outer")["spec"];
+    assert_eq!(
+        request["issuerRef"],
+        json!({"name": "company", "kind": "Issuer", "group": "cert-manager.io"})
+    );
+    for name in ["kafka.example.org", "demo-bootstrap.ns.svc", "demo-broker-0.ns.svc"] {
+        assert!(request["dnsNames"].as_array().unwrap().contains(&json!(name)), "{request}");
+    }
+    for (built, secret) in [(own, "mine"), (issued, "demo-outer-tls")] {
+        let set = find(&built, Kind::StatefulSet, "demo-broker");
+        let volume = json!({"name": "certificates-outer", "secret": {"secretName": secret}});
+        assert!(set["spec"]["template"]["spec"]["volumes"].as_array().unwrap().contains(&volume));
+    }
+}
+
+/// Their owners ask for TLS, or nothing changes.
+#[test]
+fn clusters_of_the_first_version_stay_plain_until_somebody_asks() {
+    let first = |spec: &str| keys(&cluster_of(spec, Layout::FIRST));
+    assert_eq!(
+        first(""),
+        ["listener.security.protocol.map=REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT,PLAIN:PLAINTEXT"]
+    );
+    for asked in ["nodeTls: true", "authorization: {type: simple}"] {
+        assert!(
+            first(asked)[..].iter().any(|line| line.contains("REPLICATION:SSL,CONTROLLER:SSL")),
+            "{asked}"
+        );
+    }
+    let with_listener = first("listeners: [{name: tls, port: 9094, tls: true}]");
+    assert!(with_listener.contains(&STORES[2].to_owned()));
+    assert!(with_listener.contains(
+        &"listener.security.protocol.map=REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL".to_owned()
+    ));
+}
+
+#[test]
+fn a_gateway_leads_to_each_broker_by_its_name() {
+    let built = built(
+        "listeners: [{name: outer, port: 9094, type: TLSRoute, tls: true, service: {host: 'b-{id}.example.org'}, \
+                      gateway: {name: edge, namespace: web}}]",
+    );
+    let route = &find(&built, Kind::TLSRoute, "demo-broker-0-outer")["spec"];
+    assert_eq!(route["hostnames"], json!(["b-0.example.org"]));
+    assert_eq!(route["parentRefs"], json!([{"name": "edge", "namespace": "web"}]));
+    let backend = &route["rules"][0]["backendRefs"][0];
+    let service = &find(&built, Kind::Service, backend["name"].as_str().unwrap())["spec"];
+    assert_eq!((&service["type"], &service["ports"][0]["port"]), (&json!("ClusterIP"), &backend["port"]));
+}

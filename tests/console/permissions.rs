@@ -1,0 +1,177 @@
+//! Every request has the rights of its visitor, and no more: by password, by access token, over TLS, and without a login.
+
+use milena_protocol::records::Compression;
+use milena_tests::ca::{Authority, Format};
+use milena_tests::identity::IdentityProvider;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::fixture::{Stage, WRITES, column, record};
+
+/// Every change, with fields that a super user would get through.
+fn changes() -> Vec<(&'static str, Value)> {
+    let rule = json!({"principal": "User:bob", "operation": "all", "name": "*"});
+    vec![
+        ("create-topic", json!({"name": "new"})),
+        ("grow-topic", json!({"name": "orders", "partitions": 2})),
+        ("configuration", json!({"topic": "orders", "key": "retention.ms"})),
+        ("configuration", json!({"key": "log.retention.ms", "value": 86_400_000, "all": true})),
+        ("produce", json!({"topic": "orders", "partition": 0, "value": "x"})),
+        ("replay", json!({"topic": "orders", "partition": 0, "offset": 0})),
+        ("import", json!({"topic": "orders", "file": "{}"})),
+        ("reset", json!({"id": "shop", "offsets": "orders:0:1"})),
+        ("delete-group", json!({"id": "shop", "confirm": "shop"})),
+        ("delete-topic", json!({"name": "orders", "confirm": "orders"})),
+        ("users", json!({"name": "bob", "password": "x"})),
+        ("delete-user", json!({"name": "bob"})),
+        ("rules", rule.clone()),
+        ("delete-rule", rule),
+        ("quotas", json!({"user": "<default>", "limit": 1_000_000})),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_sees_and_changes_only_what_the_rules_allow() {
+    let stage = Stage::closed("SASL_PLAINTEXT", &[], &[]);
+    for topic in ["orders", "secrets"] {
+        stage.topic(topic, 1, 1).await;
+        // So large that pages read it in place, and no broker judges a fetch.
+        stage.write(Compression::None, [record(topic, "k", "x".repeat(1 << 20))]).await;
+        stage.commit("shop", topic, 0).await;
+        stage.commit("secret-service", topic, 0).await;
+    }
+    stage.begin("secret-payer", "secrets");
+    let (root, alice) = (stage.visitor.logged_in("root:secret"), stage.visitor.logged_in("alice:secret"));
+    for (operation, resource, name) in [("read", "topic", "orders"), ("describe", "group", "shop")] {
+        root.change(
+            "rules",
+            &json!({"principal": "User:alice", "operation": operation, "resource": resource, "name": name}),
+        );
+    }
+    root.data_with("groups", |page| page["count"] == 2);
+
+    for page in ["topics", "groups", "group?id=shop", "reset?id=shop", "topic?name=orders", "transactions"] {
+        assert!(root.data(page).to_string().contains("secret"), "{page}");
+        assert!(!alice.data(page).to_string().contains("secret"), "{page}");
+        assert_eq!(stage.visitor.get(page).status, 401, "{page}");
+    }
+    assert_eq!(column(&alice.data("groups")["groups"], "/lag"), [1]);
+    assert_eq!((&alice.data("")["topics"], &alice.data("")["charts"]), (&json!(1), &json!([])));
+    for page in ["records", "record", "download", "export"] {
+        let status = |topic| alice.get(&format!("{page}?topic={topic}&partition=0&offset=0")).status;
+        assert_eq!(["orders", "secrets", "missing"].map(status), [200, 403, 403], "{page}");
+    }
+    let others = ["topic?name=secrets", "group?id=secret-service", "configuration?topic=orders"];
+    for page in others.into_iter().chain(["configuration", "graphs", "moves", "users", "rules", "quotas"]) {
+        assert_eq!((alice.get(page).status, root.get(page).status), (403, 200), "{page}");
+    }
+    for (change, fields) in changes() {
+        assert_eq!(
+            (stage.visitor.post(change, &fields).status, alice.post(change, &fields).status),
+            (401, 403),
+            "{change}"
+        );
+        root.change(change, &fields);
+    }
+}
+
+#[test]
+fn a_session_ends_with_its_logout_or_its_password() {
+    let stage = Stage::closed("SASL_PLAINTEXT", &[], &[]);
+    assert_eq!(stage.visitor.ask("POST /login", "user=alice&password=wrong").status, 401);
+    let [leaving, staying] = [(); 2].map(|()| {
+        let head = stage.visitor.ask("POST /login", "user=alice&password=secret").head;
+        stage.visitor.with(&format!(
+            "Cookie: {}",
+            head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap()
+        ))
+    });
+    leaving.ask("POST /logout", "");
+    assert_eq!((leaving.get("topics").status, staying.get("topics").status), (401, 200));
+    stage.visitor.logged_in("root:secret").change("users", &json!({"name": "alice", "password": "another"}));
+    assert_eq!(staying.get("topics").status, 401);
+}
+
+#[test]
+fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
+    let (folder, provider) = (TempDir::new().unwrap(), IdentityProvider::start().unwrap());
+    let issued = Authority::new("test").unwrap().issue("root", &["localhost"]).unwrap();
+    let store = issued.key_store(folder.path(), "broker", Format::Pem).unwrap();
+    let keys = [("ssl.keystore.location", store.to_str().unwrap()), ("ssl.keystore.type", "PEM")];
+    let url = provider.keys_url();
+    let tokens = [
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-512,OAUTHBEARER"),
+        ("sasl.oauthbearer.jwks.endpoint.url", &*url),
+        ("sasl.oauthbearer.expected.audience", milena_tests::identity::AUDIENCE),
+    ];
+    let stage = Stage::closed("SASL_SSL", &[&keys[..], &tokens].concat(), &[]);
+    assert_eq!(stage.visitor.logged_in("root:secret").get("configuration").status, 200);
+    let status = |claims: Value| {
+        stage
+            .visitor
+            .with(&format!("Authorization: Bearer {}", provider.token(&claims).unwrap()))
+            .get("configuration")
+            .status
+    };
+    assert_eq!(
+        [json!({"sub": "root"}), json!({"sub": "alice"}), json!({"sub": "root", "exp": 1})].map(status),
+        [200, 403, 401]
+    );
+
+    let stage = Stage::closed("SSL", &[&keys[..], &[("ssl.client.auth", "required")]].concat(), &[]);
+    assert!(
+        stage
+            .cluster
+            .node(1)
+            .lines()
+            .iter()
+            .any(|line| line.contains("no console: this broker asks for certificates"))
+    );
+    assert!(std::net::TcpStream::connect(&stage.visitor.address).is_err());
+}
+
+#[test]
+fn without_logins_the_console_only_reads_unless_it_is_allowed_more() {
+    let stage = Stage::open(1, &[]);
+    for (change, fields) in changes() {
+        let answer = stage.visitor.post(change, &fields);
+        assert!(
+            answer.status == 403 && answer.body.contains("MILENA_CONSOLE_WRITES"),
+            "{change}: {answer:?}"
+        );
+    }
+}
+
+#[test]
+fn each_guard_stops_a_foreign_request_by_itself() {
+    let stage = Stage::open(1, &[WRITES, ("MILENA_CONSOLE_HOSTS", "kafka.example")]);
+    let visitor = &stage.visitor;
+    assert_eq!(
+        ["other", "kafka"]
+            .map(|name| visitor.with(&format!("Host: {name}.example")).ask("GET /topics", "").status),
+        [403, 200]
+    );
+    for header in [
+        "Sec-Fetch-Site: cross-site",
+        "Sec-Fetch-Site: same-site",
+        "Origin: http://other.example",
+        "Origin: null",
+    ] {
+        assert_eq!(
+            visitor.with(header).post("create-topic", &json!({"name": "new"})).status,
+            403,
+            "{header}"
+        );
+    }
+    for kind in ["application/x-www-form-urlencoded", "text/plain; application/json"] {
+        assert_eq!(
+            visitor
+                .with(&format!("Content-Type: {kind}"))
+                .ask("POST /create-topic", "name=new&token=")
+                .status,
+            403
+        );
+    }
+    assert_eq!(visitor.data("create-topic?name=new")["partitions"], "1");
+    assert_eq!(visitor.data("topics")["count"], 0);
+}
