@@ -25,9 +25,11 @@ use milena_protocol::ids::{base64, from_base64};
 use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
 use crate::checkpoint;
-use crate::disk::{Disk, Open};
+use crate::disk::{Disk, Open, remove_if_there};
 use crate::error::{Context, StorageError};
 
+/// The leader epochs, in the directory of a log.
+pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 const LOCK: &str = ".lock";
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -339,6 +341,17 @@ pub(crate) fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         contents => contents.map(Some).context("read", path),
     }
+}
+
+/// Frees space in a log that is not open: removes the offset indexes, time indexes and leader epochs, which recovery rebuilds.
+///
+/// # Errors
+/// Disk errors.
+pub fn remove_derived_files(disk: &dyn Disk, log_folder: &Path) -> Result<(), StorageError> {
+    let is_derived = |name: &str| [".index", ".timeindex", EPOCHS_FILE].iter().any(|end| name.ends_with(end));
+    let entries = disk.list(log_folder).context("list", log_folder)?;
+    let mut derived = entries.iter().filter(|entry| is_derived(&entry.name));
+    derived.try_for_each(|entry| remove_if_there(disk, &log_folder.join(&entry.name)))
 }
 
 fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, StorageError> {

@@ -15,10 +15,9 @@ use milena_protocol::{LeaderEpoch, Offset};
 
 use super::{Log, Placed, Writer};
 use crate::checkpoint;
+use crate::dir::EPOCHS_FILE;
 use crate::disk::Disk;
 use crate::error::StorageError;
-
-const FILE_NAME: &str = "leader-epoch-checkpoint";
 
 /// The first offset that a leader of this epoch wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,9 +129,19 @@ pub(super) fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset
     }
 }
 
+/// Adds the epoch of a batch that recovery has read, and removes the stored epochs that it contradicts. They remain when a
+/// power loss undoes a truncation but keeps the file that was written after it.
+pub(super) fn add_recovered(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, base_offset: Offset) {
+    let valid = epochs.partition_point(|start| start.epoch <= epoch);
+    if epoch > LeaderEpoch::NONE && epochs.get(valid).is_some_and(|later| later.start_offset <= base_offset) {
+        epochs.truncate(valid);
+    }
+    add(epochs, epoch, base_offset);
+}
+
 /// The epochs of the file; `None` where it is absent or damaged, and they must be collected from the batches.
 pub(super) fn load(disk: &dyn Disk, folder: &Path) -> Result<Option<Vec<EpochStart>>, StorageError> {
-    let Some(lines) = checkpoint::read(disk, &folder.join(FILE_NAME))? else { return Ok(None) };
+    let Some(lines) = checkpoint::read(disk, &folder.join(EPOCHS_FILE))? else { return Ok(None) };
     let parse = |line: &String| {
         let (epoch, offset) = line.split_once(' ')?;
         Some(EpochStart {
@@ -154,5 +163,5 @@ pub(super) fn save(
     durable: bool,
 ) -> Result<(), StorageError> {
     let lines = epochs.iter().map(|start| format!("{} {}", start.epoch, start.start_offset));
-    checkpoint::write(disk, &folder.join(FILE_NAME), lines, durable)
+    checkpoint::write(disk, &folder.join(EPOCHS_FILE), lines, durable)
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use milena_protocol::records::BatchError;
 
-use super::{Log, LogConfig};
+use super::Log;
 use crate::disk::{Disk, Open, remove_if_there};
 use crate::error::{Context, StorageError};
 use crate::segment::Segment;
@@ -15,6 +15,8 @@ use crate::segment::scan::{BatchCheck, find_whole_batch};
 
 /// An empty file in the directory of a log.
 pub(super) const LOSS_MARKER: &str = ".milena_lost_batches";
+/// An empty file in the directory of a log that has preallocated a segment. The configuration may have changed since.
+pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
 /// A batch that ends with this many zeros in a preallocated file counts as partly written.
 const UNWRITTEN_BYTES_MIN: usize = 8;
 
@@ -48,7 +50,10 @@ pub(super) fn create_marker(disk: &dyn Disk, folder: &Path, name: &str) -> Resul
 
 /// Whether the bytes after the end of `segment` are the beginning of one batch, followed by the end of the file or by the
 /// zeros of a preallocated one.
-pub(super) fn ends_with_partial_write(segment: &Segment, config: LogConfig) -> Result<bool, StorageError> {
+pub(super) fn ends_with_partial_write(
+    segment: &Segment,
+    is_preallocated: bool,
+) -> Result<bool, StorageError> {
     let (position, size) = (u64::from(segment.end().position), segment.file_size()?);
     let mut check = BatchCheck::new(segment, segment.end().position);
     check.next().transpose()?;
@@ -56,8 +61,6 @@ pub(super) fn ends_with_partial_write(segment: &Segment, config: LogConfig) -> R
         // With a correct CRC up to the end of the file, only the length is damaged.
         check.check_in_pieces(size - position)?.is_some()
     } else {
-        // The topic may have been changed since the segment was created.
-        let is_preallocated = config.preallocate || size == u64::from(config.segment_bytes);
         let mut last = [0; UNWRITTEN_BYTES_MIN];
         segment.read_at(&mut last, position + check.claimed_bytes() - UNWRITTEN_BYTES_MIN as u64)?;
         is_preallocated && last == [0; UNWRITTEN_BYTES_MIN]

@@ -78,7 +78,11 @@ impl<'a> Recovery<'a> {
             let (from, damage) = self.check(&segment, next)?;
             let damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
             if let Some(reason) = damage {
-                self.truncate(&segment, later, reason)?;
+                // Apache Kafka and version 0.1.0 write no marker.
+                let is_preallocated = listing.has_preallocation_marker
+                    || self.config.preallocate
+                    || listed.log_bytes == u64::from(self.config.segment_bytes);
+                self.truncate(&segment, later, reason, is_preallocated)?;
             }
             self.store_indexes(&segment, from, next)?;
             if self.repair.is_some() {
@@ -228,7 +232,7 @@ impl<'a> Recovery<'a> {
                 )));
             }
             indexer.add(segment, end.position, &header, self.config.index_interval_bytes);
-            epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
+            epochs::add_recovered(&mut self.epochs, header.leader_epoch, header.base_offset);
             self.has_scanned_marker |= ends_transaction(&header);
             end = SegmentEnd { position: next_position, offset: header.next_offset() };
             segment.set_end(end);
@@ -297,12 +301,13 @@ impl<'a> Recovery<'a> {
         segment: &Segment,
         later: &[ListedSegment],
         reason: String,
+        is_preallocated: bool,
     ) -> Result<(), StorageError> {
         let position = u64::from(segment.end().position);
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
         if self.opening.has_kept_writes
-            && !(later.is_empty() && ends_with_partial_write(segment, self.config)?)
+            && !(later.is_empty() && ends_with_partial_write(segment, is_preallocated)?)
         {
             create_marker(self.disk, self.folder, LOSS_MARKER)?;
             self.has_lost_batches = true;

@@ -11,8 +11,10 @@ use std::sync::atomic::Ordering;
 use milena_protocol::{Offset, Timestamp};
 
 use super::append::SEGMENT_OFFSETS_MAX;
+use super::loss::PREALLOCATION_MARKER;
 use super::{Log, LogConfig, Placed, Writer};
-use crate::error::StorageError;
+use crate::disk::Open;
+use crate::error::{Context as _, StorageError};
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producers::ProducerState;
 use crate::segment::{self, Indexer, Segment, segment_path};
@@ -92,6 +94,9 @@ impl Log {
         }
         let created = Segment::create(&*self.disk, &self.folder, base_offset, None).and_then(|segment| {
             if writer.config.preallocate {
+                // Not synced: only a recovery without a power loss reads the marker.
+                let marker = self.folder.join(PREALLOCATION_MARKER);
+                self.disk.open(&marker, Open::Create).context("create", &marker)?;
                 segment.reserve(writer.config.segment_bytes)?;
             }
             Ok(Arc::new(segment))

@@ -1,5 +1,6 @@
 //! How recovery tells the partial write of a killed process from damage that has destroyed batches.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
@@ -111,4 +112,22 @@ fn partial_write_of_binary_records_is_no_loss() {
     append(&open_large(&disk), &mk_batch(&legacy_header.repeat(12_000)), 0).unwrap();
     resize(&disk, 300_000);
     assert!(!open_large(&disk).has_lost_batches());
+}
+
+#[test]
+fn zeros_of_a_preallocated_file_are_no_loss_after_the_configuration_has_changed() {
+    let disk = mk_disk(6);
+    let log = open(&disk, Opening::default());
+    log.set_config(LogConfig { preallocate: true, ..mk_config() });
+    append(&log, &mk_batch(b"in a new segment"), 0).unwrap();
+    let log = open_large(&disk.crash(Survival::All));
+    assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(7), false));
+}
+
+#[test]
+fn batches_that_a_power_loss_brought_back_keep_their_epoch() {
+    let disk = mk_disk(3);
+    let epochs = Path::new(FOLDER).join("leader-epoch-checkpoint");
+    disk.replace(&epochs, b"0\n2\n0 0\n3 2\n", true).unwrap();
+    assert_eq!(open(&disk, Opening::default()).last_epoch(), Some(LeaderEpoch(0)));
 }

@@ -200,10 +200,14 @@ impl Inner {
         let may_have_records = |node: &NodeId| {
             *node != self.node_id && !matches!(assigned.directory(*node), Some(LOST | INCOMPLETE))
         };
+        // The controller elects only the last leader. If another replica returned, the last leader would wait for it forever.
+        let led_last = |node: &NodeId| {
+            *node != self.node_id && (assigned.last_known_elr.contains(node) || assigned.isr.contains(node))
+        };
         let awaits_leader = || {
             assigned.leader == NodeId::NONE
                 && replica.recovery.is_some_and(|it| it.has_kept_writes)
-                && assigned.replicas.iter().any(may_have_records)
+                && assigned.replicas.iter().any(|node| may_have_records(node) || led_last(node))
         };
         replica.dir.is_online()
             && match replica.state {

@@ -256,7 +256,13 @@ impl Inner {
             self.set_aside_unless_full(other, key, &folder)?;
         } else {
             // A later start may not be able to tell the two apart.
-            self.set_aside(other, key, &folder)?;
+            match self.set_aside(other, key, &folder) {
+                Err(error) if error.is_full() => {
+                    dir::remove_derived_files(&*self.disk, &folder)?;
+                    self.set_aside(other, key, &folder)?;
+                }
+                renamed => renamed?,
+            }
         }
         Ok(found[place].clone())
     }

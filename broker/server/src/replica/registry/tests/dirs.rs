@@ -238,6 +238,18 @@ async fn of_two_logs_of_a_partition_one_of_another_topic_never_counts() {
 }
 
 #[tokio::test]
+async fn superseded_log_on_a_full_disk_gives_up_only_files_that_recovery_rebuilds() {
+    let disk = MemDisk::new();
+    produce(&of(&open(&disk, &mk_image(&[IDS[0]]), &[]).await, 0).unwrap(), crate::replica::partition::now());
+    let [superseded, current] = FOLDERS.map(|dir| Path::new(dir).join(format!("{TOPIC}-0")));
+    disk.create_dir_all(&current).unwrap();
+    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    assert!(try_open(&disk, &mk_image(&[IDS[1]]), &[]).await.is_err(), "the disk is still full");
+    let left: Vec<_> = disk.list(&superseded).unwrap().into_iter().map(|entry| entry.name).collect();
+    assert_eq!(left, [format!("{:020}.log", 0), "partition.metadata".to_owned()]);
+}
+
+#[tokio::test]
 async fn a_cordoned_directory_gets_no_new_logs() {
     let cordoned = format!("cordoned.log.dirs={}", FOLDERS[0]);
     let partitions = open(&MemDisk::new(), &mk_image(&[UNASSIGNED; 3]), &[&cordoned]).await;

@@ -2,7 +2,7 @@
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
-use milena_protocol::messages::metadata_records::FeatureLevelRecord;
+use milena_protocol::messages::metadata_records::{FeatureLevelRecord, PartitionChangeRecord};
 use milena_storage::{Open, Run};
 
 use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with, unrecovered};
@@ -124,4 +124,26 @@ async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
     let partitions = try_open_with(&disk, &image, &[], [Some(IDS[0]), None]).await.unwrap();
     assert!(!turn(&partitions));
     assert_eq!(of(&open(&disk, &image, &[]).await, 0).unwrap().log_end_offset(), Offset(1));
+}
+
+#[tokio::test]
+async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
+    let (disk, image) = mk_written().await;
+    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    disk.open(&segment, Open::Existing).unwrap().set_len(0).unwrap();
+    // Without eligible leader replicas, the last leader stays in the ISR.
+    for (isr, last_known_elr, returns) in
+        [(vec![], vec![1], true), (vec![], vec![2], false), (vec![1], vec![], true), (vec![2], vec![], false)]
+    {
+        let mut image = image.clone();
+        let change = PartitionChangeRecord {
+            topic_id: image.topics().next().unwrap().id.0,
+            isr: Some(isr),
+            last_known_elr: Some(last_known_elr),
+            directories: Some(vec![INCOMPLETE; 2]),
+            ..PartitionChangeRecord::default()
+        };
+        image.replay(image.next_offset(), &change.clone().into()).unwrap();
+        assert_eq!(turn(&open(&disk.crash(Survival::All), &image, &[]).await), returns, "{change:?}");
+    }
 }
