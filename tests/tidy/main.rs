@@ -157,8 +157,9 @@ fn tests_are_never_ignored_and_code_has_no_stubs() {
 fn apis_that_need_the_active_controller_reach_it() {
     let table = read(Path::new("broker/server/src/api/dispatch.rs"));
     let rows = table.lines().filter_map(|line| line.split_once(", B => ").or(line.split_once(", BC => ")));
-    let handlers: Vec<_> =
-        rows.map(|(_, name)| format!("broker/server/src/api/handlers/{}.rs", name.trim_end_matches(';'))).collect();
+    let handlers: Vec<_> = rows
+        .map(|(_, name)| format!("broker/server/src/api/handlers/{}.rs", name.trim_end_matches(';')))
+        .collect();
     assert!(handlers.iter().any(|file| file.ends_with("/produce.rs")), "the table has another form");
     let submits = |file: &String| read(Path::new(file)).replace([' ', '\n'], "").contains("quorum.submit");
     assert_none(&Vec::from_iter(handlers.into_iter().filter(submits)));

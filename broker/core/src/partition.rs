@@ -420,6 +420,7 @@ impl Replica {
                 reached = follower.log_end;
             }
         }
+        assert!(reached <= self.log_end, "the high watermark must not pass the log end offset");
         self.high_watermark = self.high_watermark.max(reached);
         self.producers.committed(self.high_watermark);
     }

@@ -40,6 +40,7 @@ impl Raft {
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
     ) {
+        assert!(epoch >= self.election.epoch, "the quorum epoch must not decrease");
         self.leave_leadership(turn);
         let voted = self.election.voted.filter(|_| epoch == self.election.epoch);
         let election = ElectionState { epoch, leader, voted };
@@ -71,6 +72,7 @@ impl Raft {
         leader: NodeId,
         endpoints: Vec<Endpoint>,
     ) {
+        assert!(epoch >= self.election.epoch, "the quorum epoch must not decrease");
         self.leave_leadership(turn);
         let voted = self.election.voted.filter(|_| epoch == self.election.epoch);
         if voted.is_some_and(|voted| voted.id == leader) {

@@ -111,6 +111,7 @@ impl Leadership {
 
 impl Raft {
     pub(super) fn become_leader(&mut self, turn: &mut Turn<'_>) {
+        assert!(!self.is_leader(), "a leader must not win a second election in its epoch");
         let epoch = self.election.epoch;
         let granting = match &self.role {
             Role::Candidate { ballot, .. } => {

@@ -168,6 +168,7 @@ impl Transaction {
 
     /// Every marker is written.
     pub(super) fn completed(&self, now: Timestamp) -> Self {
+        assert!(self.state.is_decided(), "only a decided transaction can complete, not {:?}", self.state);
         let state =
             if self.state == State::PrepareCommit { State::CompleteCommit } else { State::CompleteAbort };
         let next = Self { state, partitions: BTreeSet::new(), updated_at: now, ..self.clone() };

@@ -65,7 +65,10 @@ impl ElectionFile {
             serde_json::from_slice(&text).with_context(|| format!("{} is damaged", self.path.display()))?;
         let version = contents.data_version;
         ensure!((0..=1).contains(&version), "{} has data_version {version}", self.path.display());
-        let directory_id = contents.voted_directory_id.as_deref().and_then(from_base64).unwrap_or_default();
+        // Version 0 has no directory id.
+        let directory_id = contents.voted_directory_id.as_deref().map_or(Some(Uuid::nil()), from_base64);
+        let directory_id = directory_id
+            .with_context(|| format!("{} has an invalid votedDirectoryId", self.path.display()))?;
         let known = |id: i32| Some(NodeId(id)).filter(|id| id.0 != NOBODY);
         Ok(ElectionState {
             epoch: LeaderEpoch(contents.leader_epoch),
@@ -109,6 +112,15 @@ mod tests {
         let key = ReplicaKey { id: NodeId(1), directory_id: Uuid::nil() };
         let voter = milena_core::raft::Voter { key, endpoints: Vec::new(), kraft_versions: 0..=1 };
         VoterSet { kraft_version, voters: vec![voter] }
+    }
+
+    #[test]
+    fn damaged_directory_id_is_an_error() {
+        let (disk, file) = file();
+        let text =
+            r#"{"leaderId":-1,"leaderEpoch":1,"votedId":2,"votedDirectoryId":"AA?A","data_version":1}"#;
+        disk.replace(Path::new("/m/quorum-state"), text.as_bytes(), true).unwrap();
+        assert!(file.read().unwrap_err().to_string().contains("votedDirectoryId"));
     }
 
     #[test]

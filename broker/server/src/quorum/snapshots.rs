@@ -115,7 +115,8 @@ impl Snapshots {
     /// Reads the latest snapshot; an empty one where there is none.
     pub(super) fn read_latest(&self) -> anyhow::Result<Snapshot> {
         let Some(id) = self.latest() else { return Ok(Snapshot::default()) };
-        Ok(snapshot::read(&*self.disk, &self.path(id))?.unwrap_or_default())
+        let path = self.path(id);
+        snapshot::read(&*self.disk, &path)?.with_context(|| format!("snapshot {} is missing", path.display()))
     }
 
     /// Brings log and snapshots in line after a crash, or after Apache Kafka fetched a snapshot: a log that ends before

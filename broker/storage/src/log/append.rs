@@ -80,6 +80,7 @@ impl Log {
             position += batch_size(&header);
         }
         let end_offset = last.end_offset();
+        assert!(end_offset > active.end().offset, "an append must advance the log end offset");
         active.set_end(SegmentEnd { position, offset: end_offset });
         Ok(Appended { end_offset })
     }

@@ -84,6 +84,7 @@ impl Log {
         producers: &dyn ProducerState,
     ) -> Result<Arc<Segment>, StorageError> {
         let active = self.active();
+        assert!(base_offset >= active.end().offset, "a new segment must not overlap the active one");
         writer.indexer(&active)?.index_time(&active);
         active.cut_excess()?;
         if !self.has_snapshot_at(active.end().offset) {

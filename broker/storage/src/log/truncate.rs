@@ -48,6 +48,7 @@ impl Log {
             segments.split_at(segments.partition_point(|segment| segment.base_offset < offset).max(1));
         let last = &kept[kept.len() - 1];
         let end = self.close_unless_transient(|| last.end_before(offset))?;
+        assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
         self.or_close(|| {
             self.begin_truncation(&mut writer, end.offset);
             self.remove_snapshots(end.offset + 1..)?;
