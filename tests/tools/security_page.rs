@@ -1,4 +1,4 @@
-//! The first example of docs/security.md, run as it is written but for its ports.
+//! The first example of docs/operations/tls-and-authentication.md, run as it is written but for its ports.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +45,8 @@ fn run(block: &str, folder: &Path, broker: &mut Option<Process>) {
 #[test]
 fn example_of_the_page_closes_a_broker() {
     let folder = TempDir::new().unwrap();
-    let page = fs::read_to_string(paths::repository().join("docs/security.md")).unwrap();
+    let page =
+        fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md")).unwrap();
     let section = page.split_once(SECTION).unwrap().1.split("\n## ").next().unwrap();
     let section = PORTS
         .iter()
