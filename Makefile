@@ -1,4 +1,4 @@
-# Every command that a person or CI runs. `make help` lists them.
+# All commands for developers and CI. `make help` lists them.
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -10,7 +10,7 @@ export PATH := $(CACHE)/kubernetes/bin:$(PATH)
 RELEASE := $(CARGO_TARGET_DIR)/release
 DEBUG := $(CARGO_TARGET_DIR)/debug
 FUZZ_SECONDS ?= 600
-# Nodes of the Kubernetes that is brought up, each in its own zone.
+# The number of Kubernetes nodes. Each has its own zone.
 export NODES ?= 3
 
 .PHONY: help
@@ -25,7 +25,7 @@ setup: ## install the Debian packages that are missing
 build: ## release binaries of broker, operator and tools
 	cargo build --release --locked -p milena-broker -p milena-operator -p milena-tools
 
-# Tests and the demo run these processes: compiled soon, not fast. Both commands select the same features, so that each library
+# Tests and the demo run debug binaries, which compile quickly. Both commands select the same features, so that each library
 # is compiled once: the whole workspace, with the dependencies of its tests, which `--examples` turns on.
 BINARIES := cargo build --locked --workspace --bins --examples
 TEST := cargo test --locked --workspace
@@ -37,10 +37,16 @@ binaries:
 fmt: ## format the Rust code
 	cargo fmt --all
 
-# The longest name that helm gives a release makes none that Kubernetes refuses a Service or a Job: 63 characters.
+.PHONY: check
+check: ## the inner loop: formatting, clippy, repository rules and unit tests
+	cargo fmt --all --check
+	cargo clippy --locked --workspace --all-targets -- -D warnings
+	$(TEST) --test tidy --lib --bins -- --skip registry::tests::model
+
+# With Helm's longest release name, the names of Services and Jobs must stay within Kubernetes' limit of 63 characters.
 # Go gets the same options here, in test-unit and for the test client, so that its libraries are compiled once for the three.
 .PHONY: lint
-lint: ## formatting, clippy, house rules
+lint: ## all linters, the repository rules, and the licences of the dependencies
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo fmt --all --check --manifest-path tests/sim/Cargo.toml
@@ -48,23 +54,25 @@ lint: ## formatting, clippy, house rules
 	$(TEST) --test tidy --test reference
 	hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	hack/python.sh
+	hack/tool.sh cargo-deny --locked --log-level error check licenses bans sources
+	hack/tool.sh actionlint
 	helm lint --strict --quiet charts/milena
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
 
-TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-monitoring test-packages test-operator
+TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
 .PHONY: test
-test: setup $(TESTS) ## all tests that need no cluster of pods
+test: setup $(TESTS) ## the tests that every commit must pass; they need no pods
 
 .PHONY: test-unit
-test-unit: binaries ## unit tests, house rules, golden vectors
+test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
 	$(TEST) --lib --bins --test tidy --test surface --test golden --test fuzz
 	$(TEST) --exclude milena-tests --test '*'
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
 .PHONY: test-sim
-test-sim: ## a share of the simulation's seeds, and mistakes that it must find
+test-sim: ## some seeds of the simulation, and injected bugs that it must find
 	cargo test --locked --manifest-path tests/sim/Cargo.toml
 
 .PHONY: test-broker
@@ -95,7 +103,7 @@ checker: kafka binaries ## faults on a cluster, and a verdict on the history of 
 		$(TEST) --test checker -- --nocapture
 
 .PHONY: checker-broken
-checker-broken: kafka ## brokers that break a promise, each caught by the checker: BROKEN="acks truncation votes guard reply stable"
+checker-broken: kafka ## deliberately faulty brokers, which the checker must detect: BROKEN="acks truncation votes guard reply stable"
 	@tests/clients/install.sh
 	tests/checker/broken.sh $(BROKEN)
 
@@ -117,17 +125,17 @@ mutants: ## changes to retention, cleaning, recovery and the aborted index that 
 	cargo mutants --in-place --config tests/mutants.toml --package milena-storage --output $(CACHE) $(ARGS)
 
 .PHONY: differential
-differential: kafka binaries ## random requests to both brokers, answers compared: SEED=7 STEPS=20000
+differential: kafka binaries ## random requests to both brokers, responses compared: SEED=7 STEPS=20000
 	MILENA_DIFFERENTIAL_SEED=$(or $(SEED),1) MILENA_DIFFERENTIAL_STEPS=$(or $(STEPS),5000) \
 		$(TEST) --test differential -- --nocapture
 
 .PHONY: quotas
-quotas: kafka binaries ## how exactly each quota of clients holds over time: SECONDS=60
+quotas: kafka binaries ## the accuracy of each client quota: SECONDS=60
 	MILENA_QUOTA_SECONDS=$(or $(SECONDS),60) \
 		$(TEST) --test broker quotas::rates -- --test-threads=1 --nocapture
 
 .PHONY: soak
-soak: kafka binaries ## a long mixed life with kills, acknowledged records compared at every start: SEED=7 SOAK_SECONDS=600
+soak: kafka binaries ## a long mixed workload with kills, acknowledged records compared at every start: SEED=7 SOAK_SECONDS=600
 	@tests/clients/install.sh
 	MILENA_SOAK_SEED=$(or $(SEED),1) MILENA_SOAK_SECONDS=$(or $(SOAK_SECONDS),600) \
 		$(TEST) --test soak -- --nocapture
@@ -139,10 +147,14 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(TEST) --test tools -- --test-threads=2
 
 .PHONY: test-console
-test-console: kafka binaries ## the console over HTTP and in Chromium; PICTURE=file keeps a picture of it
+test-console: kafka binaries ## the console over HTTP and in Chromium; PICTURE=file saves a screenshot
 	@tests/clients/install.sh
 	@tests/console/install.sh
 	$(if $(PICTURE),PICTURE=$(abspath $(PICTURE))) $(TEST) --test console -- --test-threads=3
+
+.PHONY: test-docs
+test-docs: binaries ## the shell examples of README.md and docs/user, as written
+	tests/docs/run.py $(DEBUG)/milena
 
 .PHONY: test-monitoring
 test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
@@ -160,7 +172,7 @@ test-streams: setup binaries ## Kafka Streams counts exactly once while three br
 	MILENA_STREAMS_KILLS=$(or $(KILLS),20) $(TEST) --test ecosystem streams_kills -- --nocapture
 
 .PHONY: test-packages
-test-packages: binaries ## the unpacked image and the installed packages do their main job
+test-packages: binaries ## the unpacked image and the installed packages serve a record
 	@hack/kubernetes/packages.sh busybox-static bash-static ca-certificates binutils
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	tests/images/check.sh $(DEBUG)/milena
@@ -176,14 +188,15 @@ e2e: setup compile kubernetes quick-images ## broker and operator as pods of the
 	$(TEST) --test e2e -- --test-threads=1 --nocapture
 
 .PHONY: kafka
-kafka: ## the jars of Apache Kafka: its tools and serializers are the oracle
+kafka: ## the jars of Apache Kafka: its tools and serializers are the reference
 	@tests/kafka/install.sh
 	@tests/kafka/archive.sh
 
 .PHONY: docs
-docs: ## regenerate the page of every configuration key
+docs: ## regenerate the reference pages of the configuration keys and the CRDs
 	cargo run --quiet --locked -p milena-core --example configuration > docs/configuration.md.new
 	mv docs/configuration.md.new docs/configuration.md
+	MILENA_WRITE_DOCS=1 $(TEST) --test reference crd_reference
 
 .PHONY: surface
 surface: binaries ## write the snapshot of the public surface again, after an addition
@@ -203,14 +216,14 @@ crds: ## regenerate crds/ and the chart's copies
 	cargo run --locked -p milena-operator -- crds --write crds
 	cp crds/*.yaml charts/milena/files/crds/
 
-# What the demo and the end-to-end tests run, side by side: each build has moments in which it uses one core.
+# Builds Milena and Kubernetes in parallel, because each build has phases that use only one core.
 .PHONY: compile
 compile:
 	@hack/kubernetes/packages.sh
 	@hack/kubernetes/progress.py Milena='$(BINARIES)' Kubernetes=hack/kubernetes/tools.sh
 
 .PHONY: kubernetes
-kubernetes: ## a real Kubernetes: kind where Docker answers, else host processes
+kubernetes: ## a real Kubernetes: kind if Docker is available, otherwise host processes
 	@hack/kubernetes/up.sh
 
 .PHONY: kubernetes-down
@@ -237,7 +250,7 @@ quick-images: binaries
 	@hack/kubernetes/images.sh $(DEBUG) $(CACHE)/kubernetes/images
 
 .PHONY: demo
-demo: compile kubernetes quick-images ## the main job, from kubectl apply to consumed records
+demo: compile kubernetes quick-images ## an example application, from kubectl apply to consumed records
 	@hack/kubernetes/demo.sh
 
 .PHONY: bench
@@ -248,7 +261,7 @@ bench: setup kafka ## Milena against Apache Kafka, a table of ratios; ROWS="..."
 	python3 bench/partitions.py $(RELEASE)/milena-broker
 
 .PHONY: bench-failover
-bench-failover: setup kafka ## what clients notice when one of three brokers goes, beside Apache Kafka; as root: CASES="kill cut" ROUNDS=5 KAFKA_ROUNDS=2 ALONE=1
+bench-failover: setup kafka ## what clients notice when one of three brokers fails, beside Apache Kafka; as root: CASES="kill cut" ROUNDS=5 KAFKA_ROUNDS=2 ALONE=1
 	@tests/clients/install.sh
 	cargo build --release --locked -p milena-broker -p milena-bench
 	$(RELEASE)/milena-bench failover --cases "$(CASES)" --rounds $(or $(ROUNDS),3) --kafka-rounds $(or $(KAFKA_ROUNDS),1) $(if $(ALONE),--alone)
@@ -258,7 +271,7 @@ bench-partitions: build ## what 10,000 partitions cost: descriptors, memory, idl
 	python3 bench/partitions.py $(RELEASE)/milena-broker
 
 .PHONY: bench-steps
-bench-steps: ## the steps of produce and fetch: timed, and counted in instructions where valgrind is at hand
+bench-steps: ## the steps of produce and fetch: timed, and counted in instructions if valgrind is installed
 	cargo bench --locked -p milena-bench --bench hot_paths
 	@bench/instructions.sh
 
@@ -293,7 +306,13 @@ FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci: export CARGO_INCREMENTAL := 0
-ci: setup lint $(PREPARED) ## everything, quick checks first
+ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(TEST) --test e2e --no-run
 	hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(PREPARED) binaries)' '$(FIRST_LANE)' '$(SECOND_LANE)'
 	$(MAKE) kubernetes-check
+
+.PHONY: ci-full
+ci-full: ci ## everything: ci, the ecosystem, Streams under kills, longer random runs, and security advisories
+	$(MAKE) test-ecosystem test-streams
+	$(MAKE) model CASES=100000 sim SEEDS=500
+	hack/tool.sh cargo-deny --locked --log-level error check advisories

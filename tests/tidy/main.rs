@@ -1,18 +1,20 @@
-//! House rules that a machine can check: import direction, file headers, file and name bans, generated files.
+//! Repository rules: import direction, file headers, file sizes and names, generated files, links and terminology.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+mod docs;
 mod manifests;
 mod modules;
 mod pitfalls;
+mod words;
 
-/// Lines of a file, its tests left out, above which it wants a second noun.
+/// A file with more lines, not counting its tests, must be split.
 const FILE_LINES_MAX: usize = 500;
-/// Printed from Kafka's schemas, so their length says nothing.
-const PRINTED: &str = "broker/protocol/src/messages";
+/// Generated from Kafka's schemas, so the size limit does not apply.
+const GENERATED: &str = "broker/protocol/src/messages";
 /// Names that say nothing about what a file holds.
 const BANNED_FILE_STEMS: [&str; 5] = ["common", "util", "utils", "helpers", "manager"];
 
@@ -42,7 +44,7 @@ const MAY_IMPORT: [(&str, &[&str]); 12] = [
     ("tests", &["milena-protocol", "milena-core", "milena-storage", "milena-client"]),
 ];
 
-/// Words with which `core` would do IO, read a clock or draw randomness.
+/// Paths that would let `core` do I/O, read a clock or generate random numbers.
 const IMPURE: [&str; 8] = [
     "tokio::",
     "std::fs",
@@ -55,7 +57,7 @@ const IMPURE: [&str; 8] = [
 ];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace").to_owned()
 }
 
 /// The files that git tracks, relative to the workspace, ending in one of `extensions`.
@@ -84,13 +86,13 @@ fn assert_none(broken: &[String]) {
 #[test]
 fn crates_import_only_in_the_direction_of_the_design() {
     let mut broken = Vec::new();
-    for (folder, allowed) in MAY_IMPORT {
-        let manifest = read(&Path::new(folder).join("Cargo.toml"));
+    for (directory, allowed) in MAY_IMPORT {
+        let manifest = read(&Path::new(directory).join("Cargo.toml"));
         let runtime = manifest.split("[dev-dependencies]").next().unwrap_or(&manifest);
         for line in runtime.lines().filter(|line| line.starts_with("milena-")) {
             let name = line.split(['.', ' ', '=']).next().unwrap_or(line);
             if !allowed.contains(&name) {
-                broken.push(format!("{folder} must not depend on {name}"));
+                broken.push(format!("{directory} must not depend on {name}"));
             }
         }
     }
@@ -122,16 +124,16 @@ fn every_rust_file_opens_with_its_purpose() {
 }
 
 #[test]
-fn files_stay_small_and_carry_telling_names() {
+fn files_are_small_and_have_specific_names() {
     let mut broken = Vec::new();
     for path in tracked(&["rs"]) {
         let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_owned();
         if BANNED_FILE_STEMS.contains(&stem.as_str()) || stem == "mod" {
-            broken.push(format!("{}: a file wants the name of its noun", path.display()));
+            broken.push(format!("{}: name the file after its contents", path.display()));
         }
         let lines = without_tests(&read(&path)).lines().count();
         let is_test = path.starts_with("tests") || stem == "tests";
-        if lines > FILE_LINES_MAX && !is_test && !path.starts_with(PRINTED) {
+        if lines > FILE_LINES_MAX && !is_test && !path.starts_with(GENERATED) {
             broken.push(format!("{}: {lines} lines without tests, at most {FILE_LINES_MAX}", path.display()));
         }
     }
@@ -152,7 +154,7 @@ fn tests_are_never_ignored_and_code_has_no_stubs() {
     assert_none(&broken);
 }
 
-/// Tests of one node cannot show a request that is not forwarded.
+/// Single-node tests cannot detect a request that is not forwarded.
 #[test]
 fn apis_that_need_the_active_controller_reach_it() {
     let table = read(Path::new("broker/server/src/api/dispatch.rs"));
@@ -181,14 +183,14 @@ fn the_chart_carries_the_generated_crds() {
 }
 
 #[test]
-fn architecture_is_a_map_not_a_book() {
+fn architecture_page_is_short() {
     let lines = read(Path::new("ARCHITECTURE.md")).lines().count();
     assert!(lines <= 200, "ARCHITECTURE.md has {lines} lines, at most 200");
 }
 
-/// Else `make checker-broken` would be the first to notice.
+/// Without this test, only `make checker-broken` would detect an outdated patch.
 #[test]
-fn brokers_that_break_a_promise_can_be_built() {
+fn patch_for_faulty_brokers_applies() {
     let check = ["apply", "--check", "tests/checker/broken.patch"];
     let status = Command::new("git").args(check).current_dir(root()).status().expect("run git apply");
     assert!(status.success(), "tests/checker/broken.patch does not apply");

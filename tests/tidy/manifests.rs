@@ -1,12 +1,11 @@
-//! What is installed from the repository: `cargo install --git` refuses a crate of this workspace that depends on a
-//! folder of another one, and the tests have some of their own.
+//! `cargo install --git` rejects a crate that depends on a directory of another workspace, and `tests` contains such workspaces.
 
 use std::path::{Component, Path, PathBuf};
 
 use super::{assert_none, read, tracked};
 
 #[test]
-fn the_product_depends_on_no_test_folder() {
+fn the_product_depends_on_no_test_directory() {
     let manifests: Vec<_> = tracked(&["toml"])
         .into_iter()
         .filter(|path| path.ends_with("Cargo.toml"))
@@ -18,9 +17,9 @@ fn the_product_depends_on_no_test_folder() {
     );
     let mut broken = Vec::new();
     for manifest in manifests {
-        let folder = manifest.parent().expect("a manifest lies in a folder");
+        let directory = manifest.parent().expect("a manifest is in a directory");
         for path in paths(&read(&manifest)) {
-            let target = resolved(&folder.join(&path));
+            let target = resolved(&directory.join(&path));
             if target.starts_with("tests") {
                 broken.push(format!("{} depends on {}", manifest.display(), target.display()));
             }

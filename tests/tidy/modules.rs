@@ -1,65 +1,82 @@
-//! Which parts of the broker import each other: a part that does can't be read, or changed, alone.
+//! The import order of the server's modules, and the modules of the operator that may hold a client.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::{read, tracked, without_tests};
+use regex::Regex;
 
-const BROKER: &str = "broker/server/src";
-/// Those that do. Fewer is better; a new name needs a reason.
-const ENTANGLED: [&str; 6] = ["api", "dispatch", "lifecycle", "partition", "partitions", "throttle"];
+use crate::{assert_none, read, tracked, without_tests};
 
-type Imports = BTreeMap<String, BTreeSet<String>>;
+const SERVER: &str = "broker/server/src";
+/// A module may import only the modules before it.
+const ORDER: [&str; 22] = [
+    "runtime",
+    "logging",
+    "metrics",
+    "security",
+    "config",
+    "request",
+    "quorum",
+    "rpc",
+    "replica",
+    "membership",
+    "replication",
+    "coordinator",
+    "share",
+    "broker",
+    "transactions",
+    "api",
+    "network",
+    "http",
+    "initial_topics",
+    "storage_tool",
+    "inspect",
+    "command",
+];
 
-/// What each part names of the others, comments and tests left out.
-fn imports() -> Imports {
-    let mut imports = Imports::new();
-    for path in tracked(&["rs"]) {
-        let Ok(inner) = path.strip_prefix(BROKER) else { continue };
-        let Some(part) = inner.iter().next().and_then(|part| Path::new(part).file_stem()?.to_str()) else {
-            continue;
-        };
-        if inner.iter().any(|name| name == "tests" || name == "tests.rs") {
-            continue;
-        }
-        let source = read(&path);
-        let code = without_tests(&source).lines().filter_map(|line| line.split("//").next());
-        let code: String = code.collect();
-        let named = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
-            Some(list) => list.split('}').next().unwrap_or_default().split(',').collect(),
-            None => vec![rest],
-        });
-        let name = |text: &str| {
-            let is_name = |letter: char| letter.is_alphanumeric() || letter == '_';
-            text.trim_start().split(|letter| !is_name(letter)).next().unwrap_or_default().to_owned()
-        };
-        imports.entry(part.to_owned()).or_default().extend(named.map(name));
-    }
-    imports
+/// The code of each file below `directory`, without comments and tests, with the name of its top-level module.
+fn product_code(directory: &str) -> Vec<(String, String, String)> {
+    let describe = |path: &Path| {
+        let inner = path.strip_prefix(directory).ok()?;
+        let module = Path::new(inner.iter().next()?).file_stem()?.to_str()?.to_owned();
+        let is_test = inner.iter().any(|name| name == "tests" || name == "tests.rs");
+        let code = without_tests(&read(path)).lines().filter_map(|line| line.split("//").next()).collect();
+        (!is_test).then(|| (module, path.display().to_string(), code))
+    };
+    tracked(&["rs"]).iter().filter_map(|path| describe(path)).collect()
 }
 
-fn reachable(imports: &Imports, from: &str) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    let mut next: Vec<&String> = imports.get(from).into_iter().flatten().collect();
-    while let Some(part) = next.pop() {
-        if found.insert(part.clone()) {
-            next.extend(imports.get(part).into_iter().flatten());
-        }
-    }
-    found
+/// The top-level modules that `code` names as `crate::name` or in `crate::{..}`.
+fn imports(code: &str) -> BTreeSet<&str> {
+    let paths = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+        Some(list) => list.split(';').take(1).flat_map(|list| list.split(',')).collect(),
+        None => vec![rest],
+    });
+    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+    paths.filter_map(|path| path.trim_start().split(|letter| !is_in_name(letter)).next()).collect()
 }
 
 #[test]
-fn parts_of_the_broker_hardly_import_each_other() {
-    let imports = imports();
-    assert!(imports.len() > 30, "{:?}", imports.keys());
-    let others = |part: &String| {
-        let mut others = reachable(&imports, part);
-        others.remove(part);
-        others
-    };
-    let is_entangled =
-        |part: &&String| others(part).iter().any(|other| reachable(&imports, other).contains(*part));
-    let found: Vec<&String> = imports.keys().filter(is_entangled).collect();
-    assert_eq!(found, ENTANGLED);
+fn modules_of_the_server_import_only_earlier_ones() {
+    let mut files = product_code(SERVER);
+    files.retain(|(module, ..)| module != "lib" && module != "main");
+    let modules: BTreeSet<_> = files.iter().map(|(module, ..)| module.as_str()).collect();
+    assert_eq!(modules, BTreeSet::from(ORDER), "every module needs a position in ORDER");
+    let mut broken = Vec::new();
+    for (module, path, code) in &files {
+        let (imports, later) = (imports(code), ORDER.iter().skip_while(|it| *it != module).skip(1));
+        broken.extend(later.filter(|it| imports.contains(**it)).map(|it| format!("{path} imports {it}")));
+    }
+    assert_none(&broken);
+}
+
+#[test]
+fn planning_stages_of_the_operator_hold_no_client() {
+    let does_io = Regex::new(r"\b(async|Client|Api|Admin|Operator)\b").expect("a valid pattern");
+    let mut files = product_code("operator/src/cluster");
+    files.retain(|(module, ..)| ["validate", "plan", "resources", "status"].contains(&module.as_str()));
+    assert!(files.len() > 10, "the stages have moved");
+    let strings = Regex::new(r#""[^"]*""#).expect("a valid pattern");
+    let broken = files.into_iter().filter(|(_, _, code)| does_io.is_match(&strings.replace_all(code, "")));
+    assert_none(&Vec::from_iter(broken.map(|(_, path, _)| format!("{path} does I/O"))));
 }

@@ -1,11 +1,11 @@
-//! The table of `docs/pitfalls.md` tells the truth: each test of it exists and names its pitfall.
+//! The table of `docs/development/pitfalls.md` is current: each listed test exists and names its pitfall.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::{assert_none, read};
 
-/// What the broker of one node must show.
+/// The pitfalls that need a single-broker test.
 const TESTED: [u32; 42] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30,
     31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 42, 43, 45, 46,
@@ -13,7 +13,7 @@ const TESTED: [u32; 42] = [
 
 /// Number, file and function of each test in the table.
 fn table() -> Vec<(u32, String, String)> {
-    let text = read(Path::new("docs/pitfalls.md"));
+    let text = read(Path::new("docs/development/pitfalls.md"));
     let mut rows = Vec::new();
     for line in text.lines() {
         let cells: Vec<_> = line.trim_matches('|').split(" | ").collect();
@@ -28,7 +28,7 @@ fn table() -> Vec<(u32, String, String)> {
     rows
 }
 
-/// The numbers after "Pitfall" in what stands directly above a function.
+/// The numbers after "Pitfall" in the comment directly above a function.
 fn named(source: &str, function: &str) -> Option<Vec<u32>> {
     let above = &source[..source.find(&format!("fn {function}("))?];
     let above = above.rsplit("\n\n").next().unwrap_or(above).replace("///", " ");

@@ -138,6 +138,7 @@ async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
         let mut image = image.clone();
         let change = PartitionChangeRecord {
             topic_id: image.topics().next().unwrap().id.0,
+            partition_id: 0,
             isr: Some(isr),
             last_known_elr: Some(last_known_elr),
             directories: Some(vec![INCOMPLETE; 2]),
