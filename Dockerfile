@@ -1,5 +1,5 @@
-# The images for those who have Docker, all of one build. Broker and operator have the binary, the libraries that it needs and
-# nothing else, no shell. The image for compose files and tests has shells and the paths of other Kafka images.
+# Builds all images with Docker from one compilation. The broker and operator images contain only the binary and its libraries,
+# without a shell. The kafka image, for compose files and tests, has shells and the same paths as other Kafka images.
 #
 #   docker build --target broker -t localhost/milena-broker:dev .
 #   docker build --target operator -t localhost/milena-operator:dev .
@@ -37,7 +37,7 @@ VOLUME /var/lib/kafka/data
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["/usr/bin/milena", "ready"]
 CMD ["/etc/kafka/docker/run"]
 
-# The last one is what a build without --target gives.
+# This stage is last, so it is the default for a build without --target.
 FROM scratch AS broker
 COPY --from=build /broker /
 COPY --from=build --chown=10001:10001 /empty /var/lib/milena

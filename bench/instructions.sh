@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Counts the instructions of the steps of produce and fetch where valgrind is at hand. The runner is built once.
+# Counts the instructions of the produce and fetch steps if valgrind is installed. The runner is built only once.
 set -euo pipefail
 cd "$(dirname "$0")"
 command -v valgrind > /dev/null || { echo "instructions: valgrind is not installed, nothing is counted"; exit 0; }

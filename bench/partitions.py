@@ -1,8 +1,8 @@
-"""What many partitions cost one broker process: descriptors, memory, idle CPU, and both kinds of start.
+"""Measures the cost of many partitions for one broker: file descriptors, memory, idle CPU, and clean and unclean start time.
 
-The broker gets TOPICS topics of PARTITIONS partitions, one record batch is produced into each, and it idles. Then it is
-stopped in order and started again, written to again, killed, and started again. A start lasts until a Metadata request for
-all topics is answered over a fresh connection. Bounds are those that a release is held to; the last column says
+The script creates TOPICS topics of PARTITIONS partitions, produces one record batch to each partition, and lets the broker idle.
+Then it shuts the broker down cleanly, restarts it, produces again, kills it, and restarts it. The start time ends when the broker
+responds to a Metadata request for all topics on a new connection. The bounds are release requirements. The last column shows
 whether they were met.
 """
 
@@ -80,7 +80,7 @@ def create_topics(port):
         answer = connection.exchange(19, 2, struct.pack(">i", 1) + topic + struct.pack(">ib", 30_000, 0))
         code = struct.unpack_from(">h", answer, 8 + 2 + len(name))[0]
         if code:
-            sys.exit(f"CreateTopics answered {code}")
+            sys.exit(f"CreateTopics returned error {code}")
 
 
 def produce_everywhere(port, batch):
@@ -94,7 +94,7 @@ def produce_everywhere(port, batch):
         for _ in range(PARTITIONS):
             index, code = struct.unpack_from(">ih", answer, at)
             if code:
-                sys.exit(f"Produce answered {code} for {name}-{index}")
+                sys.exit(f"Produce returned error {code} for {name}-{index}")
             at += 4 + 2 + 8 + 8 + 8
 
 
@@ -114,7 +114,7 @@ def start(broker, data):
     )
     while not answered(ports[0]):
         if process.poll() is not None or time.monotonic() - began > DEADLINE_SECONDS:
-            sys.exit(f"broker did not answer within {DEADLINE_SECONDS} s, exit status {process.poll()}")
+            sys.exit(f"broker did not respond within {DEADLINE_SECONDS} s, exit status {process.poll()}")
         time.sleep(0.001)
     seconds = time.monotonic() - began
     return process, ports[0], (seconds, cpu_seconds(process.pid))
@@ -144,7 +144,7 @@ def stop(process):
 
 
 def report(name, value, unit, bound=None):
-    met = "" if bound is None else f"  (to reach: {bound:g}){'' if value <= bound else '  MISSED'}"
+    met = "" if bound is None else f"  (goal: {bound:g}){'' if value <= bound else '  MISSED'}"
     print(f"{name:<34}{value:>9.2f} {unit}{met}")
 
 
@@ -158,17 +158,17 @@ def run(broker, data):
         report("descriptors", len(os.listdir(f"/proc/{process.pid}/fd")), "", 500)
         report("resident memory", resident_kib(process.pid) / 1024, "MiB", 150)
         report("idle CPU", idle_percent(process.pid), "%", 1)
-        report("orderly stop", timed(stop, process), "s")
+        report("clean shutdown", timed(stop, process), "s")
         process, port, (seconds, processor) = start(broker, data)
-        report("start after an orderly stop", seconds, "s", 1)
-        report("  processor time of it", processor, "s")
-        report("resident memory after it", resident_kib(process.pid) / 1024, "MiB", 150)
+        report("start after a clean shutdown", seconds, "s", 1)
+        report("  CPU time of the start", processor, "s")
+        report("resident memory after the start", resident_kib(process.pid) / 1024, "MiB", 150)
         produce_everywhere(port, batch)
         process.kill()
         process.wait()
         process, port, (seconds, processor) = start(broker, data)
         report("start after a kill", seconds, "s", 5)
-        report("  processor time of it", processor, "s")
+        report("  CPU time of the start", processor, "s")
         produce_everywhere(port, batch)
         report("descriptors", len(os.listdir(f"/proc/{process.pid}/fd")), "", 500)
         report("resident memory", resident_kib(process.pid) / 1024, "MiB", 150)

@@ -1,8 +1,8 @@
-"""What clients notice when three brokers get a new image, again and again, on the cluster of `make kubernetes`.
+"""Measures the effect of repeated rolling updates of three brokers on clients, on the cluster from `make kubernetes`.
 
-Each row of the table is a change of the image: the time until all pods are new and the KafkaCluster is Ready again, and the longest
-time without an acknowledgement, for the Java client and for librdkafka. Both write at a steady rate with their defaults. The first
-line says how long three brokers take from `kubectl apply` to Ready.
+Each table row is one image change. It shows the time until all pods are replaced and the KafkaCluster is Ready again, and the
+longest time without an acknowledgement for the Java client and for librdkafka. Both produce at a steady rate with default
+settings. The first line shows how long three brokers take from `kubectl apply` to Ready.
 
 Usage: rolls.py COUNT
 """
@@ -29,7 +29,7 @@ def kubectl(*arguments: str, text: str | None = None) -> str:
 
 
 def load_next_image() -> None:
-    """Gives the image of the brokers a second name, which is another image to Kubernetes."""
+    """Loads the broker image under a second tag, which Kubernetes treats as a different image."""
     archive = next(it for it in (CACHE / "images", CACHE / "kubernetes/images") if (it / "milena-broker.tar").exists())
     copy = archive / "milena-broker-rolls.tar"
     copy.unlink(missing_ok=True)
@@ -39,14 +39,14 @@ def load_next_image() -> None:
 
 
 def apply(image: str) -> None:
-    """Has the cluster be three brokers of this image."""
+    """Applies a KafkaCluster of three brokers with this image."""
     spec = {"brokers": 3, "image": image, "deleteClaims": True, "storage": {"size": "1Gi"}}
     kind = {"apiVersion": "kafka.milena.dev/v1alpha1", "kind": "KafkaCluster", "metadata": {"name": "demo"}}
     kubectl("apply", "--filename=-", text=json.dumps(kind | {"spec": spec}))
 
 
 def is_ready(image: str) -> bool:
-    """Whether the cluster is Ready with its newest spec, and all brokers have the image."""
+    """Returns True if the cluster is Ready at its latest generation and all brokers run the image."""
     cluster = json.loads(kubectl("get", "kafkacluster/demo", "--output=json"))
     status = cluster.get("status", {})
     ready = any(it["type"] == "Ready" and it["status"] == "True" for it in status.get("conditions", []))
@@ -57,7 +57,7 @@ def is_ready(image: str) -> bool:
 
 
 def seconds_until_ready(image: str) -> float:
-    """Waits, and yields how long it took."""
+    """Waits until the cluster is ready and returns the elapsed seconds."""
     began = time.monotonic()
     while not is_ready(image):
         if time.monotonic() - began > DEADLINE_SECONDS:
@@ -67,7 +67,7 @@ def seconds_until_ready(image: str) -> float:
 
 
 class Client:
-    """A producer with a topic of its name, and when its records were acknowledged."""
+    """A producer that writes to the topic named after its family and records the time of each acknowledgement."""
 
     def __init__(self, family: str, command: list[str]) -> None:
         inside = str(ROOT / "hack/kubernetes/inside.sh")
@@ -80,7 +80,7 @@ class Client:
         self.reader.start()
 
     def read(self) -> None:
-        """Notes each answer: its microsecond, or that there was an error."""
+        """Records the time of each acknowledgement in microseconds and counts errors."""
         assert self.process.stdout
         for line in self.process.stdout:
             kind, _, _, moment, *_ = line.split()
@@ -91,13 +91,13 @@ class Client:
                 print(line, file=sys.stderr, end="")
 
     def longest_gap_ms(self, since: int) -> float:
-        """The longest time without an acknowledgement after a moment."""
+        """Returns the longest time without an acknowledgement after `since`."""
         moments = sorted(moment for moment in self.acknowledged if moment >= since)
         gaps = (later - earlier for earlier, later in zip(moments, moments[1:], strict=False))
         return max(gaps, default=0) / 1000
 
     def finish(self) -> None:
-        """Ends it once all that it sent is answered."""
+        """Stops the producer after it has a response for every record."""
         assert self.process.stdin
         self.process.stdin.close()
         self.process.wait()
@@ -105,7 +105,7 @@ class Client:
 
 
 def start() -> None:
-    """Measures how long a new cluster takes. One of the same name would wait for the cluster's DNS to forget the old addresses."""
+    """Measures the start time of a new cluster. Reusing a name would add the wait for old DNS records to expire."""
     subprocess.run(["kubectl", "create", "namespace", NAMESPACE], check=True, stdout=subprocess.DEVNULL)
     apply(IMAGES[0])
     print(f"three brokers applied -> Ready: {seconds_until_ready(IMAGES[0]):.1f} s", flush=True)
@@ -127,13 +127,13 @@ def main(count: int) -> None:
     ]
     while not all(client.acknowledged for client in clients):
         time.sleep(0.1)
-    print("| roll | whole again, s | java, longest gap, ms | librdkafka, longest gap, ms |\n|---|---|---|---|")
+    print("| roll | ready again, s | java, longest gap, ms | librdkafka, longest gap, ms |\n|---|---|---|---|")
     for number in range(1, count + 1):
-        time.sleep(2)  # A roll begins with clients at their pace.
+        time.sleep(2)  # Let the clients reach their steady rate before the roll.
         since, image = time.time_ns() // 1000, IMAGES[number % 2]
         apply(image)
         took = seconds_until_ready(image)
-        time.sleep(1)  # The last acknowledgements of the roll are on their way.
+        time.sleep(1)  # Wait for the last acknowledgements of the roll.
         gaps = " | ".join(f"{client.longest_gap_ms(since):.0f}" for client in clients)
         print(f"| {number} | {took:.1f} | {gaps} |", flush=True)
     for client in clients:

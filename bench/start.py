@@ -1,7 +1,7 @@
 """Start-up time and idle memory of one broker process.
 
 A run starts the broker on an empty data directory (formatting included) and again on the same directory, sends a
-Metadata request (version 1, all topics) over a fresh connection until one is answered, and reads RssAnon + RssFile
+Metadata request (version 1, all topics) on a new connection until the broker responds, and reads RssAnon + RssFile
 from /proc once the process has been idle for IDLE_SECONDS.
 """
 
@@ -58,7 +58,7 @@ def start(broker, data, idle):
     try:
         while not answered(ports[0]):
             if process.poll() is not None or time.monotonic() - began > DEADLINE_SECONDS:
-                sys.exit(f"broker did not answer within {DEADLINE_SECONDS} s, exit status {process.poll()}")
+                sys.exit(f"broker did not respond within {DEADLINE_SECONDS} s, exit status {process.poll()}")
             time.sleep(0.001)
         seconds = time.monotonic() - began
         memory = None

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints how long a broker takes from its start to the first answered Metadata request, and what it holds in memory
-# when idle. Usage: bench/start.sh path/to/milena-broker [runs]
+# Prints the time from broker start to the first Metadata response, and the memory usage of the idle broker.
+# Usage: bench/start.sh path/to/milena-broker [runs]
 set -euo pipefail
 broker=$(realpath "$1")
 runs=${2:-10}

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints what one call of a command-line tool costs, Kafka's and Milena's in turn, against a broker of Milena.
+"""Prints the time of one call of Kafka's and of Milena's command-line tools against a Milena broker.
 
 Usage: tools.py BINARY [CALLS], where BINARY is the program `milena`
 """
@@ -22,7 +22,7 @@ CLASSES = {
 
 
 def cost(command: list[str], calls: int) -> tuple[float, float]:
-    """Median milliseconds of the clock and of the processor for one call."""
+    """Returns the median wall-clock time and the mean CPU time of one call, in milliseconds."""
     clock, processor = [], []
     for _ in range(calls):
         began, before = time.monotonic(), os.times()

@@ -1,4 +1,4 @@
-# A cluster that lets in only clients with a certificate, which may do only what rules allow. docs/security.md explains it.
+# A cluster that requires client certificates and enforces ACLs. See docs/security.md.
 apiVersion: kafka.milena.dev/v1alpha1
 kind: KafkaCluster
 metadata:

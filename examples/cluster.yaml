@@ -1,4 +1,4 @@
-# The smallest cluster: everything that is not said here has a default. See it with `kubectl get milena`.
+# The smallest cluster. All other fields have defaults. List it with `kubectl get milena`.
 apiVersion: kafka.milena.dev/v1alpha1
 kind: KafkaCluster
 metadata:

@@ -1,4 +1,4 @@
-# One broker for development, configured by the environment that people's compose files already have.
+# One broker for development, configured with the environment variables of common Kafka images.
 #
 #   docker compose -f examples/compose.yaml up
 #

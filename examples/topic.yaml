@@ -7,7 +7,7 @@ spec:
   clusterRef:
     name: demo
   partitions: 3
-  replicationFactor: 1      # absent: the smaller of 3 and the number of brokers
+  replicationFactor: 1      # default: the smaller of 3 and the number of brokers
   config:
     retention.ms: "604800000"
   deletionPolicy: Delete    # or Retain: the topic outlives this resource

@@ -1,4 +1,4 @@
-# A user of the cluster `demo`: the Secret `alice` has what clients log in with.
+# A user of the cluster `demo`. The Secret `alice` holds the credentials for its clients.
 apiVersion: kafka.milena.dev/v1alpha1
 kind: KafkaUser
 metadata:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints every Python file of the repository, and checks the types of those that are no tests.
+# Lints all Python files of the repository, and type-checks those that are not tests.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

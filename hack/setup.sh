@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian or Ubuntu packages that building and testing need, and only those that are missing.
-# The demo's Kubernetes brings a shorter list of its own (hack/kubernetes/packages.sh).
+# The demo's Kubernetes has a separate, shorter list in hack/kubernetes/packages.sh.
 set -euo pipefail
 
 declare -A package_of=(

@@ -1,5 +1,5 @@
-//! Build script of the binaries: hands the commit that they are built from to `--version`. Quick builds for tests go without, or
-//! every commit would compile them anew.
+//! Build script of the binaries. It passes the Git commit to `--version`. Non-release builds omit the commit, because otherwise
+//! every commit would trigger a rebuild.
 
 #![allow(clippy::print_stdout, reason = "Cargo reads what a build script prints")]
 
@@ -7,14 +7,14 @@ use std::process::Command;
 
 fn main() {
     println!("cargo:rerun-if-env-changed=MILENA_COMMIT");
-    let given = std::env::var("MILENA_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let from_env = std::env::var("MILENA_COMMIT").ok().filter(|commit| !commit.is_empty());
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let commit = given.or_else(|| if is_release { head() } else { None });
+    let commit = from_env.or_else(|| if is_release { head() } else { None });
     let suffix = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
     println!("cargo:rustc-env=MILENA_VERSION={}{suffix}", env!("CARGO_PKG_VERSION"));
 }
 
-/// The commit that is checked out, if this is a checkout.
+/// Returns the current commit, or `None` outside a Git checkout.
 fn head() -> Option<String> {
     let git = |arguments: &[&str]| {
         let output =

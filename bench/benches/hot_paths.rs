@@ -1,4 +1,4 @@
-//! The steps of produce and fetch by themselves, timed: `make bench-steps`. Not part of CI.
+//! Measures the time of each step of produce and fetch in isolation: `make bench-steps`. Not part of CI.
 
 use std::hint::black_box;
 
@@ -35,13 +35,13 @@ fn check(criterion: &mut Criterion) {
 }
 
 fn log(criterion: &mut Criterion) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let batch = mk_batch(1024, Compression::None);
     let mut group = criterion.benchmark_group("log");
     group.throughput(Throughput::Bytes(batch.size_bytes() as u64));
     group.bench_function("append", |bencher| {
         bencher.iter_batched_ref(
-            || mk_log(folder.path()),
+            || mk_log(dir.path()),
             |log| append(log, &batch),
             BatchSize::NumIterations(1000),
         );

@@ -1,5 +1,5 @@
-//! The steps of produce and fetch by themselves, counted in instructions by valgrind: `make bench-steps`. The counts are
-//! those of the processor that valgrind imitates (no AVX-512), the same on every machine. Not part of CI.
+//! Counts the instructions of each step of produce and fetch with valgrind: `make bench-steps`. Valgrind emulates a processor
+//! without AVX-512, so the counts are the same on every machine. Not part of CI.
 
 #![allow(missing_docs, reason = "the macros make public items")]
 

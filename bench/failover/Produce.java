@@ -1,7 +1,7 @@
-// The Java client's producer of the failover table, with its defaults: see bench/src/failover/clients.rs.
+// Java producer for the failover benchmark, with default settings. See bench/src/failover/clients.rs.
 //
-// Usage: Produce BOOTSTRAP TOPIC PARTITIONS RATE; ends when its input does. Prints `A NUMBER PARTITION MICROSECONDS` for an
-// acknowledged record, `E NUMBER PARTITION MICROSECONDS ERROR` for one that was given up.
+// Usage: Produce BOOTSTRAP TOPIC PARTITIONS RATE. Exits when stdin closes. Prints `A NUMBER PARTITION MICROSECONDS` for an
+// acknowledged record and `E NUMBER PARTITION MICROSECONDS ERROR` for a failed record.
 
 import java.io.*;
 import java.time.Instant;
@@ -13,7 +13,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 class Produce {
     static final int VALUE_CHARACTERS = 100;
-    /** Lines reach the reader after so many records at the latest. */
+    /** The output is flushed after this many records. */
     static final int FLUSH_RECORDS = 20;
     static final PrintStream OUT = new PrintStream(new BufferedOutputStream(new FileOutputStream(FileDescriptor.out)));
     static volatile boolean isOver;

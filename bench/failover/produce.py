@@ -1,7 +1,7 @@
-"""librdkafka's producer of the failover table, with its defaults: see bench/src/failover/clients.rs.
+"""librdkafka producer for the failover benchmark, with default settings. See bench/src/failover/clients.rs.
 
-Usage: produce.py BOOTSTRAP TOPIC PARTITIONS RATE; ends when its input does. Prints `A NUMBER PARTITION MICROSECONDS` for an
-acknowledged record, `E NUMBER PARTITION MICROSECONDS ERROR` for one that was given up.
+Usage: produce.py BOOTSTRAP TOPIC PARTITIONS RATE. Exits when stdin closes. Prints `A NUMBER PARTITION MICROSECONDS` for an
+acknowledged record and `E NUMBER PARTITION MICROSECONDS ERROR` for a failed record.
 """
 
 import sys
@@ -11,9 +11,9 @@ import time
 from confluent_kafka import Producer
 
 VALUE_CHARACTERS = 100
-# Lines reach the reader after so many records at the latest.
+# The output is flushed after this many records.
 FLUSH_RECORDS = 20
-# How long the last records may take.
+# Timeout for the final flush, in seconds.
 PATIENCE_S = 120
 
 bootstrap, topic = sys.argv[1:3]

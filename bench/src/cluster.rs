@@ -1,6 +1,6 @@
-//! Three brokers that are controllers, too, with the defaults of brokers: ours or Apache Kafka's.
+//! A cluster of three combined broker and controller nodes with default settings, running Milena or Apache Kafka.
 //!
-//! They live on the loopback, or each in a network of its own ([`Network`]). Node ids begin at 1.
+//! The nodes listen on loopback, or each node runs in a separate network namespace ([`Network`]). Node ids start at 1.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -26,13 +26,13 @@ use crate::network::Network;
 use crate::server::{CLUSTER_ID, KAFKA_JVM, Peer, broker_binary, format_kafka, free_port, kafka_classes};
 
 pub(crate) const NODES: i32 = 3;
-/// How long a start, an orderly stop or a change of leaders may take.
+/// Timeout for a start, a clean shutdown or a leader change.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const TIMEOUT_MS: i32 = 60_000;
 const PREFERRED: i8 = 0;
 
-/// One process.
+/// One broker process.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: i32,
@@ -43,32 +43,32 @@ pub(crate) struct Node {
     process: Option<Process>,
 }
 
-/// A cluster that ends with the value.
+/// A running cluster. Dropping it stops the nodes.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) peer: Peer,
     pub(crate) nodes: Vec<Node>,
-    /// From the start of the first process until each names all to its clients.
+    /// Time from the start of the first process until every node lists all brokers in Metadata.
     pub(crate) started_in: Duration,
     network: Option<Network>,
-    // Goes after the processes.
+    // Must be dropped after the processes.
     directory: TempDir,
 }
 
 impl Cluster {
-    /// Starts the nodes below `data`, on the loopback without a `network`.
+    /// Starts the nodes with their files under `data`. They listen on loopback if `network` is `None`.
     pub(crate) fn start(peer: Peer, data: &Path, network: Option<Network>) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix_in("milena-bench-", data)?;
         let mut nodes = Vec::new();
         for id in 1..=NODES {
-            let folder = directory.path().join(format!("node-{id}"));
-            fs::create_dir(&folder)?;
+            let dir = directory.path().join(format!("node-{id}"));
+            fs::create_dir(&dir)?;
             let address = || {
                 let host = network.as_ref().map(|network| network.address(id.unsigned_abs()).to_string());
                 anyhow::Ok(format!("{}:{}", host.as_deref().unwrap_or("127.0.0.1"), free_port()?))
             };
             let (address, controller_address) = (address()?, address()?);
-            nodes.push(Node { id, address, controller_address, folder, process: None });
+            nodes.push(Node { id, address, controller_address, folder: dir, process: None });
         }
         let voters = nodes.iter().map(|node| format!("{}@{}", node.id, node.controller_address));
         let voters = voters.collect::<Vec<_>>().join(",");
@@ -87,12 +87,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Ends the nodes and yields what holds their files.
+    /// Stops the nodes and returns the directory that contains their files.
     pub(crate) fn end(self) -> TempDir {
         self.directory
     }
 
-    /// Starts a node that does not run, and does not wait.
+    /// Starts a stopped node without waiting until it is ready.
     pub(crate) fn launch(&mut self, id: i32) -> anyhow::Result<()> {
         let program = match self.peer {
             Peer::Kafka => PathBuf::from("java"),
@@ -116,7 +116,7 @@ impl Cluster {
         }
     }
 
-    /// `host:port` of every broker, with commas between them.
+    /// Returns the comma-separated `host:port` of all brokers.
     pub(crate) fn bootstrap(&self) -> String {
         self.nodes.iter().map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
     }
@@ -129,7 +129,7 @@ impl Cluster {
         &mut self.nodes[(id - 1) as usize]
     }
 
-    /// Some node but this one.
+    /// Returns a node other than `id`.
     pub(crate) fn other(&self, id: i32) -> &Node {
         self.node(id % NODES + 1)
     }
@@ -140,25 +140,25 @@ impl Cluster {
         }
     }
 
-    /// Waits for the end of a node that was asked to end.
+    /// Waits for a node to exit after it received a stop signal.
     pub(crate) fn await_end(&mut self, id: i32) -> anyhow::Result<()> {
         let Some(mut process) = self.node_mut(id).process.take() else { return Ok(()) };
-        wait_for("an orderly stop", || process.ended().map(|_| ()))
+        wait_for("a clean shutdown", || process.ended().map(|_| ()))
     }
 
-    /// Nothing reaches the node any more, nor leaves it.
+    /// Blocks all network traffic to and from the node.
     pub(crate) fn cut(&self, id: i32) -> anyhow::Result<()> {
-        self.network.as_ref().context("a network of its own")?.cut(id.unsigned_abs())
+        self.network.as_ref().context("the cluster has no network namespaces")?.cut(id.unsigned_abs())
     }
 
     pub(crate) fn mend(&self, id: i32) -> anyhow::Result<()> {
-        self.network.as_ref().context("a network of its own")?.mend(id.unsigned_abs())
+        self.network.as_ref().context("the cluster has no network namespaces")?.mend(id.unsigned_abs())
     }
 
-    /// Waits until every node names all to its clients.
+    /// Waits until every node lists all brokers in Metadata.
     pub(crate) fn await_all(&mut self) -> anyhow::Result<()> {
         for node in &mut self.nodes {
-            wait_for("brokers that know each other", || {
+            wait_for("all brokers in Metadata", || {
                 let ended = node.process.as_mut().and_then(Process::ended);
                 assert!(ended.is_none(), "node {} ended with {ended:?}", node.id);
                 node.brokers().is_ok_and(|count| count == NODES as usize).then_some(())
@@ -167,12 +167,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// The active controller, as the node `asked` knows it.
-    pub(crate) fn controller(&self, asked: i32) -> anyhow::Result<i32> {
-        wait_for("an active controller", || self.node(asked).controller())
+    /// Returns the active controller as reported by the given node.
+    pub(crate) fn controller(&self, node_id: i32) -> anyhow::Result<i32> {
+        wait_for("an active controller", || self.node(node_id).controller())
     }
 
-    /// Makes a topic of three replicas and waits until all of them are in sync.
+    /// Creates a topic with three replicas and waits until all replicas are in sync.
     pub(crate) fn create_topic(&self, name: &str, partitions: usize) -> anyhow::Result<()> {
         let topic = CreatableTopic {
             name: name.into(),
@@ -182,42 +182,42 @@ impl Cluster {
         };
         let topics = vec![topic];
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-        let answer = self.node(1).ask(7, &request)?;
-        ensure!(answer.topics.iter().all(|topic| topic.error_code == 0), "topic {name} refused: {answer:?}");
+        let response = self.node(1).ask(7, &request)?;
+        ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "topic {name} was rejected: {response:?}");
         self.await_in_sync(name)
     }
 
-    /// Waits until all replicas of a topic are in sync, as every node knows.
+    /// Waits until every node reports that all replicas of the topic are in sync.
     pub(crate) fn await_in_sync(&self, topic: &str) -> anyhow::Result<()> {
-        let is_whole = |partition: &MetadataResponsePartition| {
+        let has_full_isr = |partition: &MetadataResponsePartition| {
             partition.isr_nodes.len() == partition.replica_nodes.len()
         };
         self.nodes.iter().try_for_each(|node| {
             wait_for("replicas in sync", || {
                 let partitions = node.partitions(topic)?;
-                (!partitions.is_empty() && partitions.iter().all(is_whole)).then_some(())
+                (!partitions.is_empty() && partitions.iter().all(has_full_isr)).then_some(())
             })
         })
     }
 
-    /// Makes `leader(partition)` the leader of each partition of a topic whose replicas are everywhere.
+    /// Makes `leader(partition)` the leader of each partition. The topic must have a replica on every node.
     pub(crate) fn lead(&self, topic: &str, leader: impl Fn(i32) -> i32) -> anyhow::Result<()> {
-        let partitions = self.node(1).partitions(topic).context("a topic")?;
+        let partitions = self.node(1).partitions(topic).context("the topic is not in Metadata")?;
         let indexes: Vec<i32> = partitions.iter().map(|partition| partition.partition_index).collect();
         let replicas = |first: i32| (0..NODES).map(|step| (first - 1 + step) % NODES + 1).collect();
-        let wanted = indexes.iter().map(|&partition_index| ReassignablePartition {
+        let reassignment = indexes.iter().map(|&partition_index| ReassignablePartition {
             partition_index,
             replicas: Some(replicas(leader(partition_index))),
         });
-        let wanted = ReassignableTopic { name: topic.into(), partitions: wanted.collect() };
+        let reassignment = ReassignableTopic { name: topic.into(), partitions: reassignment.collect() };
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: TIMEOUT_MS,
-            topics: vec![wanted],
+            topics: vec![reassignment],
             ..Default::default()
         };
         self.node(1).ask(0, &request)?;
         let elected = TopicPartitions { topic: topic.into(), partitions: indexes };
-        wait_for("the leaders that were asked for", || {
+        wait_for("the requested leaders", || {
             let topic_partitions = Some(vec![elected.clone()]);
             let request =
                 ElectLeadersRequest { election_type: PREFERRED, topic_partitions, timeout_ms: TIMEOUT_MS };
@@ -233,20 +233,20 @@ impl Node {
     }
 
     fn write_properties(&self, voters: &str) -> anyhow::Result<()> {
-        let Self { id, address, controller_address, folder, .. } = self;
+        let Self { id, address, controller_address, folder: dir, .. } = self;
         let properties = format!(
             "node.id={id}\nprocess.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller_address}\n\
              advertised.listeners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
              inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\n",
-            folder.join("data").display()
+            dir.join("data").display()
         );
         Ok(fs::write(self.properties(), properties)?)
     }
 
-    /// The running process.
+    /// Returns the running process.
     pub(crate) fn process(&self) -> anyhow::Result<&Process> {
-        self.process.as_ref().context("a node that runs")
+        self.process.as_ref().context("the node is not running")
     }
 
     pub(crate) fn ask<R: Request>(&self, version: i16, request: &R) -> std::io::Result<R::Response> {
@@ -258,7 +258,7 @@ impl Node {
         Ok(self.ask(12, &request)?.brokers.len())
     }
 
-    /// The partitions of a topic as this node knows them, if it does.
+    /// Returns the partitions of a topic from this node's Metadata response, if available.
     pub(crate) fn partitions(&self, topic: &str) -> Option<Vec<MetadataResponsePartition>> {
         let named = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
         let topics = Some(vec![named]);
@@ -272,17 +272,17 @@ impl Node {
         self.partitions(topic).is_some_and(|partitions| partitions.iter().all(is_led))
     }
 
-    /// Who leads the metadata quorum, as this node finds out.
+    /// Returns the leader of the metadata quorum as reported by this node.
     pub(crate) fn controller(&self) -> Option<i32> {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: "__cluster_metadata".into(), partitions }];
-        let answer = self.ask(1, &DescribeQuorumRequest { topics }).ok()?;
-        let mut leaders = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = self.ask(1, &DescribeQuorumRequest { topics }).ok()?;
+        let mut leaders = response.topics.iter().flat_map(|topic| &topic.partitions);
         leaders.find(|led| led.error_code == 0 && led.leader_id > 0).map(|led| led.leader_id)
     }
 }
 
-/// Looks until `probe` yields something.
+/// Polls until `probe` returns a value.
 pub(crate) fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {

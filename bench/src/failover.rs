@@ -1,8 +1,9 @@
-//! What clients notice when a broker goes: Milena beside Apache Kafka, three processes each, everybody's defaults.
+//! Measures the effect of a broker failure on clients. Compares Milena with Apache Kafka: three processes each, with default
+//! settings for brokers and clients.
 //!
-//! In each round every case happens once, while a Java producer and one of librdkafka write at a steady rate into twelve
-//! partitions of three replicas each. A case begins with leaders where it wants them and ends when every partition is
-//! acknowledged again; then the cluster is made whole. All that was acknowledged is read back at the end.
+//! Each round runs every case once, while a Java producer and a librdkafka producer each write at a steady rate to twelve
+//! partitions with three replicas. A case first moves the leaders to the nodes that it needs. It ends when every partition
+//! acknowledges records again. Then the failed node is restored. At the end, all acknowledged records are read back.
 
 mod case;
 mod clients;
@@ -25,45 +26,45 @@ use crate::cluster::{Cluster, NODES, wait_for};
 use crate::network::Network;
 use crate::server::Peer;
 
-/// How long a process that lives cannot answer.
+/// How long a paused or disconnected process stays unreachable.
 const ABSENCE: Duration = Duration::from_secs(20);
-/// Clients write for so long before the first case: both sides of a JVM are warm then.
+/// How long clients produce before the first case, so that the client and broker JVMs are warm.
 const WARM_UP: Duration = Duration::from_secs(10);
-/// Nothing happens for so long before a case, and after it.
+/// Time without faults before and after each case.
 const REST: Duration = Duration::from_secs(2);
-/// Rounds of cases that take half a minute.
+/// Maximum number of rounds for the cases that take half a minute.
 const SLOW_ROUNDS_MAX: usize = 2;
 
-/// Once a case.
+/// The result of running one case once.
 #[derive(Debug)]
 struct Happening {
     case: usize,
     /// From the fault until every partition was acknowledged again, in microseconds since 1970.
     time: Range<i64>,
-    /// Until another broker named no leader, nor a controller, that was hit.
+    /// Time until another broker no longer reported the failed node as a leader or as the controller.
     replaced_ms: f64,
 }
 
-/// Runs `wanted` cases, all without any, as many rounds as a peer is given, and prints the table.
+/// Runs the named cases (all cases if none is named) for the given number of rounds per peer, and prints the table.
 pub(crate) fn run(
-    wanted: &[&str],
+    case_keys: &[&str],
     rounds: impl Fn(Peer) -> usize,
     peers: &[Peer],
     data: &Path,
 ) -> anyhow::Result<()> {
-    if let Some(name) = wanted.iter().find(|name| CASES.iter().all(|case| case.key != **name)) {
-        bail!("no case is called {name}");
+    if let Some(name) = case_keys.iter().find(|name| CASES.iter().all(|case| case.key != **name)) {
+        bail!("unknown case {name}");
     }
     let mut table = Table::default();
     for peer in peers {
-        let run = measure(*peer, wanted, rounds(*peer), data, &mut table);
+        let run = measure(*peer, case_keys, rounds(*peer), data, &mut table);
         run.with_context(|| format!("with {}", peer.name()))?;
     }
     println!("{}", table.markdown());
     Ok(())
 }
 
-fn measure(peer: Peer, wanted: &[&str], rounds: usize, data: &Path, table: &mut Table) -> anyhow::Result<()> {
+fn measure(peer: Peer, case_keys: &[&str], rounds: usize, data: &Path, table: &mut Table) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(peer, data, Some(Network::new(NODES.unsigned_abs())?))?;
     FAMILIES.iter().try_for_each(|family| cluster.create_topic(family, PARTITIONS))?;
     let mut clients =
@@ -71,16 +72,16 @@ fn measure(peer: Peer, wanted: &[&str], rounds: usize, data: &Path, table: &mut 
     clients.iter_mut().try_for_each(|client| client.await_answers(0))?;
     thread::sleep(WARM_UP);
     let started = Instant::now();
-    let mut happenings = Vec::new();
-    // Slow ones first: what a client refreshes every five minutes must not come to its help in one of them.
+    let mut case_runs = Vec::new();
+    // Run the slow cases first, so that a client's five-minute metadata refresh cannot shorten one of them.
     let mut cases: Vec<_> = CASES.iter().enumerate().collect();
     cases.sort_by_key(|(_, case)| case.fault.ends_process());
     for round in 0..rounds {
         for &(index, case) in &cases {
             let is_slow = !case.fault.ends_process();
-            if (wanted.is_empty() || wanted.contains(&case.key)) && !(is_slow && round >= SLOW_ROUNDS_MAX) {
+            if (case_keys.is_empty() || case_keys.contains(&case.key)) && !(is_slow && round >= SLOW_ROUNDS_MAX) {
                 eprintln!("[{:4.0} s] {}: {}", started.elapsed().as_secs_f64(), peer.name(), case.name);
-                happenings.push(happen(index, &mut cluster, &mut clients)?);
+                case_runs.push(happen(index, &mut cluster, &mut clients)?);
             }
         }
     }
@@ -88,16 +89,16 @@ fn measure(peer: Peer, wanted: &[&str], rounds: usize, data: &Path, table: &mut 
     for client in &clients {
         let copies = readback::copies(&cluster, client.family)?;
         let history = client.history();
-        let troubles: Vec<Trouble> =
-            happenings.iter().map(|happening| history.trouble(&happening.time, &copies)).collect();
-        table.add(peer, client.family, &happenings, &troubles);
+        let impacts: Vec<Trouble> =
+            case_runs.iter().map(|case_run| history.trouble(&case_run.time, &copies)).collect();
+        table.add(peer, client.family, &case_runs, &impacts);
         table.add_whole(peer, client.family, history.count(), history.trouble(&(0..i64::MAX), &copies));
         history.reasons().iter().for_each(|reason| eprintln!("{}, {}: {reason}", peer.name(), client.family));
     }
     Ok(())
 }
 
-/// Lets one case happen, and makes the cluster whole again.
+/// Runs one case and then restores the cluster.
 fn happen(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow::Result<Happening> {
     let case = &CASES[index];
     let controller = cluster.controller(1)?;
@@ -107,7 +108,7 @@ fn happen(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow
         Victim::Leader | Victim::Both => partition % NODES + 1,
     };
     FAMILIES.iter().try_for_each(|family| cluster.lead(family, leader))?;
-    // A client may still wait before it dials a broker that was away in the case before.
+    // A client may still be in reconnect backoff for a broker that was down in the previous case.
     let led_us = now_us();
     clients.iter_mut().try_for_each(|client| client.await_answers(led_us))?;
     thread::sleep(REST);

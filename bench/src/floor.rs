@@ -1,7 +1,8 @@
-//! The floor: the least that any broker on this machine has to pay for the same frames, on one thread of tokio.
+//! The floor: a minimal server on one tokio thread. It shows the lowest cost that any broker on this machine has for the same
+//! frames.
 //!
-//! `produce` receives frames, checks a CRC over them, writes them to a file and answers. `pread` and `sendfile` answer
-//! every request with the next MiB of a file.
+//! `produce` receives frames, computes their CRC, writes them to a file and responds. `pread` and `sendfile` respond to every
+//! request with the next MiB of a file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -31,7 +32,7 @@ pub(crate) fn serve(mode: &str, address: &str, path: &Path) -> anyhow::Result<()
         "produce" => Mode::Produce,
         "pread" => Mode::Pread,
         "sendfile" => Mode::Sendfile,
-        _ => bail!("no floor program is called {mode}"),
+        _ => bail!("unknown floor program {mode}"),
     };
     let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
     if !matches!(mode, Mode::Produce) {
@@ -50,7 +51,7 @@ async fn accept(mode: Mode, address: &str, file: Rc<File>) -> anyhow::Result<()>
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
         let (file, end) = (file.clone(), end.clone());
-        // A connection ends when its client does.
+        // The task ends when the client closes the connection.
         spawn_local(async move {
             match mode {
                 Mode::Produce => produce(stream, &file, &end).await.ok(),
@@ -66,22 +67,22 @@ async fn produce(mut stream: TcpStream, file: &File, end: &std::cell::Cell<u64>)
     loop {
         read_request(&mut stream, &mut frame).await?;
         if checksum(CrcAlgorithm::Crc32Iscsi, &frame) == 0 {
-            bail!("the checksum of nothing");
+            bail!("the checksum is zero");
         }
         file.write_all_at(&frame, end.replace(end.get() + frame.len() as u64))?;
-        let mut answer = [0, 0, 0, 4, 0, 0, 0, 0];
-        answer[4..].copy_from_slice(&frame[4..8]);
-        stream.write_all(&answer).await?;
+        let mut response = [0, 0, 0, 4, 0, 0, 0, 0];
+        response[4..].copy_from_slice(&frame[4..8]);
+        stream.write_all(&response).await?;
     }
 }
 
 async fn pread(mut stream: TcpStream, file: &File) -> anyhow::Result<()> {
-    let (mut request, mut answer) = (Vec::new(), vec![0; ANSWER_BYTES as usize]);
+    let (mut request, mut response) = (Vec::new(), vec![0; ANSWER_BYTES as usize]);
     for index in 0.. {
         read_request(&mut stream, &mut request).await?;
-        file.read_exact_at(&mut answer, index * ANSWER_BYTES % FILE_BYTES)?;
+        file.read_exact_at(&mut response, index * ANSWER_BYTES % FILE_BYTES)?;
         stream.write_all(&(ANSWER_BYTES as u32).to_be_bytes()).await?;
-        stream.write_all(&answer).await?;
+        stream.write_all(&response).await?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Requests of the load, encoded once: only the correlation id, and the offset of a fetch, change from send to send.
+//! Pre-encoded requests for the load generator. Only the correlation id and the fetch offset change between sends.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,18 +11,18 @@ use milena_protocol::messages::{
 use milena_protocol::records::{BATCH_HEADER_BYTES, BatchBuilder, BatchHeader, Compression, NewRecord};
 use milena_protocol::{Records, Request, Timestamp, frames};
 
-/// Where the correlation id stands in a request, its size prefix included.
+/// Position of the correlation id in a request that includes its size prefix.
 const CORRELATION_ID_AT: usize = 8;
-/// The last Produce version that names topics and the last Fetch version in the older form.
+/// The last Produce version with topic names, and the last Fetch version without flexible encoding.
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 11;
 
-/// What the records of a Produce request look like.
+/// The layout of the records in a Produce request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) record_bytes: usize,
     pub(crate) batch_records: u64,
-    /// Batches of a request, each for a partition of its own.
+    /// Batches per request. Each batch goes to a different partition.
     pub(crate) batches: usize,
     pub(crate) compression: Compression,
     pub(crate) keyed: bool,
@@ -40,14 +40,14 @@ impl Shape {
         acks: 1,
     };
 
-    /// Values of `record_bytes` in batches of at most `batch_bytes`, one batch a request.
+    /// Returns a shape with values of `record_bytes` in batches of at most `batch_bytes`, and one batch per request.
     pub(crate) fn new(record_bytes: usize, batch_bytes: usize) -> Self {
         let batch_records = (batch_bytes / (record_bytes + 10)).max(1) as u64;
         Self { record_bytes, batch_records, ..Self::ONE_KILOBYTE }
     }
 }
 
-/// A Produce request that can be sent again and again.
+/// An encoded Produce request that can be sent repeatedly.
 #[derive(Debug, Clone)]
 pub(crate) struct ProduceFrame {
     pub(crate) bytes: Vec<u8>,
@@ -57,7 +57,7 @@ pub(crate) struct ProduceFrame {
 }
 
 impl ProduceFrame {
-    /// A request for `topic` whose batches go to the partitions from `partition` on, around `partitions`.
+    /// Builds a request whose batches go to consecutive partitions, starting at `partition` and wrapping at `partitions`.
     pub(crate) fn new(
         topic: &str,
         partition: usize,
@@ -85,13 +85,13 @@ impl ProduceFrame {
         self.bytes[CORRELATION_ID_AT..][..4].copy_from_slice(&id.to_be_bytes());
     }
 
-    /// Checks the answer, whose size prefix is gone already.
-    pub(crate) fn check(answer: &[u8]) -> anyhow::Result<()> {
-        let answer = bytes::Bytes::copy_from_slice(answer);
-        let response = frames::decode_response::<ProduceRequest>(answer, PRODUCE_VERSION)?;
+    /// Checks a response, given without its size prefix, for errors.
+    pub(crate) fn check(frame: &[u8]) -> anyhow::Result<()> {
+        let frame = bytes::Bytes::copy_from_slice(frame);
+        let response = frames::decode_response::<ProduceRequest>(frame, PRODUCE_VERSION)?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         match partitions.find(|partition| partition.error_code != 0) {
-            Some(refused) => anyhow::bail!("produce refused with error {}", refused.error_code),
+            Some(failed) => anyhow::bail!("produce failed with error {}", failed.error_code),
             None => Ok(()),
         }
     }
@@ -131,36 +131,36 @@ pub(crate) struct FetchFrame {
 impl FetchFrame {
     pub(crate) fn new(topic: &str, partition: usize, bytes_max: i32) -> anyhow::Result<Self> {
         let marker = 0x1122_3344_5566_7788_i64;
-        let wanted = FetchPartition {
+        let fetch_partition = FetchPartition {
             partition: partition as i32,
             fetch_offset: marker,
             partition_max_bytes: bytes_max,
             ..Default::default()
         };
-        let asked = FetchTopic { topic: topic.into(), partitions: vec![wanted], ..Default::default() };
+        let fetch_topic = FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() };
         let request = FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
             max_bytes: 50 << 20,
-            topics: vec![asked],
+            topics: vec![fetch_topic],
             ..Default::default()
         };
         let bytes = encode(FETCH_VERSION, &request)?;
         let offset_at = bytes.windows(8).position(|window| window == marker.to_be_bytes());
-        Ok(Self { bytes, offset_at: offset_at.context("the offset of a fetch")?, topic_bytes: topic.len() })
+        Ok(Self { bytes, offset_at: offset_at.context("find the fetch offset")?, topic_bytes: topic.len() })
     }
 
     pub(crate) fn set_offset(&mut self, offset: i64) {
         self.bytes[self.offset_at..][..8].copy_from_slice(&offset.to_be_bytes());
     }
 
-    /// The offset after the last whole batch of the answer, and the bytes of records. Fields stand where version 11
-    /// puts them for one partition without aborted transactions.
-    pub(crate) fn read(&self, answer: &[u8]) -> anyhow::Result<(Option<i64>, usize)> {
+    /// Returns the offset after the last complete batch in the response, and the size of the records in bytes. Assumes the
+    /// version 11 layout with one partition and no aborted transactions.
+    pub(crate) fn read(&self, response: &[u8]) -> anyhow::Result<(Option<i64>, usize)> {
         let partition = 4 + 4 + 2 + 4 + 4 + 2 + self.topic_bytes + 4;
-        let fields = answer.get(partition..partition + 42).context("a fetch answer without a partition")?;
-        ensure!(fields[4..6] == [0, 0], "fetch refused with error {}", fields[5]);
-        let mut records = &answer[partition + 42..];
+        let fields = response.get(partition..partition + 42).context("the fetch response has no partition")?;
+        ensure!(fields[4..6] == [0, 0], "fetch failed with error {}", fields[5]);
+        let mut records = &response[partition + 42..];
         let (bytes, mut next) = (records.len(), None);
         while records.len() >= BATCH_HEADER_BYTES {
             let header = BatchHeader::parse(records)?;
@@ -172,7 +172,7 @@ impl FetchFrame {
     }
 }
 
-/// A xorshift generator: enough for contents, the same in every run.
+/// A xorshift generator. It is good enough for record contents and gives the same sequence in every run.
 struct Random(u64);
 
 impl Random {

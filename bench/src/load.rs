@@ -9,7 +9,7 @@ use target::Reader;
 pub(crate) use target::Target;
 use tokio::io::{AsyncReadExt, BufReader};
 
-/// What a load did.
+/// The totals of a load run.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Done {
     pub(crate) requests: u64,
@@ -26,12 +26,12 @@ impl std::ops::AddAssign for Done {
     }
 }
 
-/// Runs `load` on one thread: the rest of the machine belongs to the server.
+/// Runs `load` on one thread, which leaves the rest of the machine to the server.
 fn block_on<F: Future>(load: F) -> anyhow::Result<F::Output> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(load))
 }
 
-/// Reads one frame into `buffer`, its size prefix left out.
+/// Reads one frame into `buffer`, without its size prefix.
 async fn read_frame(reader: &mut BufReader<Reader>, buffer: &mut Vec<u8>) -> anyhow::Result<()> {
     let size = usize::try_from(reader.read_i32().await?)?;
     buffer.resize(size, 0);

@@ -1,12 +1,12 @@
-//! Measures Milena against Apache Kafka on the same work in one run, and against the least that work can cost.
+//! Compares Milena with Apache Kafka on the same workload in one run, and with the minimum cost of that workload.
 //!
-//! Brokers run at the same time and work in turn. Progress goes to stderr, the table to stdout. `floor` is this program
-//! as a server of its own (see [`floor`]), so that its processor time can be told apart.
+//! Both brokers run at the same time and get load in turn. Progress is written to stderr and the table to stdout. `floor` runs
+//! this program as a separate server process (see [`floor`]), so that its CPU time can be measured separately.
 
 #![allow(
     clippy::cast_possible_truncation,
     clippy::print_stdout,
-    reason = "sizes of a benchmark are its own, and it prints a table"
+    reason = "the benchmark controls all sizes, and it prints a table"
 )]
 
 mod cluster;
@@ -33,7 +33,7 @@ use clap::{Parser, Subcommand};
 use crate::rows::{Bench, ROWS};
 use crate::server::Peer;
 
-/// Milena against Apache Kafka.
+/// Compares the performance of Milena and Apache Kafka.
 #[derive(Debug, Parser)]
 #[command(name = "milena-bench")]
 struct Arguments {
@@ -43,41 +43,41 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measures rows and prints the table.
+    /// Runs benchmark rows and prints the table.
     Run {
-        /// Names of rows, separated by commas or spaces; all without any.
+        /// Row names, separated by commas or spaces. Runs all rows if empty.
         #[arg(long, default_value = "")]
         rows: String,
-        /// Leaves Kafka out.
+        /// Measures only Milena.
         #[arg(long)]
         alone: bool,
-        /// Where the brokers keep their data.
+        /// Directory for the broker data.
         #[arg(long, default_value_os_t = std::env::temp_dir())]
         data: PathBuf,
-        /// GiB to write and delete before, so that no broker pays for the first touch of a disk image.
+        /// GiB to write and delete before the run, so that the slow first write to a disk image affects no broker.
         #[arg(long, default_value_t = 8)]
         fill: u64,
     },
-    /// What clients notice when one of three brokers goes; takes the rights of root.
+    /// Measures the effect on clients when one of three brokers fails. Requires root.
     Failover {
-        /// Names of cases, separated by commas or spaces; all without any.
+        /// Case names, separated by commas or spaces. Runs all cases if empty.
         #[arg(long, default_value = "")]
         cases: String,
         #[arg(long, default_value_t = 3)]
         rounds: usize,
-        /// Rounds of Kafka, which takes six minutes for each.
+        /// Number of rounds for Kafka. Each takes six minutes.
         #[arg(long, default_value_t = 1)]
         kafka_rounds: usize,
-        /// Leaves Kafka out.
+        /// Measures only Milena.
         #[arg(long)]
         alone: bool,
-        /// Where the brokers keep their data.
+        /// Directory for the broker data.
         #[arg(long, default_value_os_t = std::env::temp_dir())]
         data: PathBuf,
     },
-    /// The names of the rows.
+    /// Lists the row names.
     Rows,
-    /// Serves as a floor program.
+    /// Runs a minimal server that shows the lowest possible cost.
     Floor { mode: String, address: String, path: PathBuf },
 }
 
@@ -98,16 +98,16 @@ fn main() -> anyhow::Result<()> {
     }
 }
 
-fn run(wanted: &str, alone: bool, data: PathBuf, fill: u64) -> anyhow::Result<()> {
-    let wanted = words(wanted);
-    if let Some(name) = wanted.iter().find(|name| ROWS.iter().all(|(row, _)| row != *name)) {
-        bail!("no row is called {name}");
+fn run(row_names: &str, alone: bool, data: PathBuf, fill: u64) -> anyhow::Result<()> {
+    let row_names = words(row_names);
+    if let Some(name) = row_names.iter().find(|name| ROWS.iter().all(|(row, _)| row != *name)) {
+        bail!("unknown row {name}");
     }
     touch_disk(&data, fill).context("write and delete the disk area")?;
     let mut bench = Bench::start(data, peers(alone))?;
     let started = Instant::now();
     let mut failed = Vec::new();
-    for (name, row) in ROWS.iter().filter(|(name, _)| wanted.is_empty() || wanted.contains(name)) {
+    for (name, row) in ROWS.iter().filter(|(name, _)| row_names.is_empty() || row_names.contains(name)) {
         eprintln!("[{:4.0} s] {name}", started.elapsed().as_secs_f64());
         if let Err(error) = row(&mut bench) {
             eprintln!("{name} failed: {error:#}");

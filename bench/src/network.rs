@@ -1,34 +1,34 @@
-//! A network of its own for each node of a cluster, so that a cable can be pulled: namespaces on a bridge.
+//! One network namespace per cluster node, connected by a bridge, so that a node can be disconnected.
 //!
-//! Clients stay where this program runs, with a cable of its own. It takes the rights of root. What was made goes with the
-//! value. Addresses are of RFC 2544's range for benchmarks.
+//! Clients stay in this program's namespace, which has a separate link to the bridge. Requires root. Dropping the value removes
+//! all namespaces and links. The addresses are from the benchmark range of RFC 2544.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-/// The end of the cable on this side, and the bridge at its other end.
+/// Name of both the local veth device and the bridge that it connects to.
 const BRIDGE: &str = "bench-milena";
 /// The namespace of the bridge.
 const SWITCH: &str = "bench-milena-switch";
-/// The bridge's own address; that of node `n` is so many higher.
+/// Address of the local veth device. Node `n` has this address plus `n`.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 77, 1);
 const PREFIX_BITS: u8 = 24;
 
-/// Namespaces for nodes 1 to `count`, connected.
+/// Connected namespaces for nodes 1 to `count`.
 #[derive(Debug)]
 pub(crate) struct Network {
     count: u32,
 }
 
 impl Network {
-    /// Makes them; what a former run left behind goes first.
+    /// Creates the namespaces, after removing any that an earlier run left behind.
     pub(crate) fn new(count: u32) -> anyhow::Result<Self> {
         let network = Self { count };
         network.remove();
-        // A bridge among this machine's own devices would be subject to its firewall.
-        ip(&format!("netns add {SWITCH}")).context("namespaces take the rights of root")?;
+        // A bridge in the host namespace would be subject to the host's firewall.
+        ip(&format!("netns add {SWITCH}")).context("creating namespaces requires root")?;
         ip(&format!("-n {SWITCH} link add {BRIDGE} type bridge"))?;
         ip(&format!("-n {SWITCH} link set {BRIDGE} up"))?;
         ip(&format!("link add {BRIDGE} type veth peer name port0 netns {SWITCH}"))?;
@@ -49,13 +49,13 @@ impl Network {
         ip(&format!("-n {name} link set eth0 up"))
     }
 
-    /// Where node `node` listens.
+    /// Returns the IP address of `node`.
     #[expect(clippy::unused_self, reason = "an address exists as long as its network does")]
     pub(crate) fn address(&self, node: u32) -> Ipv4Addr {
         Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + node)
     }
 
-    /// A command that runs where node `node` lives; its arguments and environment follow.
+    /// Returns a command that runs `program` in the namespace of `node`. The caller adds arguments and environment.
     #[expect(clippy::unused_self, reason = "a namespace exists as long as its network does")]
     pub(crate) fn command(&self, node: u32, program: &std::ffi::OsStr) -> Command {
         let mut command = Command::new("ip");
@@ -63,14 +63,14 @@ impl Network {
         command
     }
 
-    /// Nothing reaches the node any more, nor leaves it, and nobody is told.
-    #[expect(clippy::unused_self, reason = "a cable exists as long as its network does")]
+    /// Silently drops all traffic to and from the node.
+    #[expect(clippy::unused_self, reason = "a link exists as long as its network does")]
     pub(crate) fn cut(&self, node: u32) -> anyhow::Result<()> {
         ip(&format!("-n {SWITCH} link set port{node} nomaster"))
     }
 
     /// Undoes [`Network::cut`].
-    #[expect(clippy::unused_self, reason = "a cable exists as long as its network does")]
+    #[expect(clippy::unused_self, reason = "a link exists as long as its network does")]
     pub(crate) fn mend(&self, node: u32) -> anyhow::Result<()> {
         ip(&format!("-n {SWITCH} link set port{node} master {BRIDGE}"))
     }

@@ -1,8 +1,8 @@
-//! The table: what was measured of both brokers and of the floor, held against what is to be reached.
+//! The result table: measurements of both brokers and of the floor, compared with the goals.
 
 use std::fmt::Write as _;
 
-/// What a figure of Milena has to be.
+/// The goal for a measurement of Milena.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Goal {
     AtMost(f64),
@@ -12,7 +12,7 @@ pub(crate) enum Goal {
     None,
 }
 
-/// One measure.
+/// One measurement.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
     pub(crate) what: String,
@@ -23,7 +23,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Whether the goal is reached; `None` where there is none, or nothing to compare with.
+    /// Returns whether the goal is met, or `None` if there is no goal or no value to compare with.
     fn holds(&self) -> Option<bool> {
         let milena = self.milena?;
         match self.goal {
@@ -35,7 +35,7 @@ impl Line {
         }
     }
 
-    /// What is to be reached, in words.
+    /// Formats the goal.
     pub(crate) fn goal(&self) -> String {
         match self.goal {
             Goal::AtMost(limit) => format!("<= {limit}"),
@@ -46,12 +46,12 @@ impl Line {
         }
     }
 
-    /// Whether it is reached, in words.
+    /// Formats whether the goal is met.
     pub(crate) fn verdict(&self) -> &'static str {
         self.holds().map_or("", |holds| if holds { "yes" } else { "**no**" })
     }
 
-    /// How many times `base` it is.
+    /// Formats the ratio of Milena's value to `base`.
     pub(crate) fn ratio(&self, base: Option<f64>) -> String {
         match (self.milena, base) {
             (Some(milena), Some(base)) if base > 0.0 => format!("{:.2}", milena / base),
@@ -83,7 +83,7 @@ fn number(value: Option<f64>) -> String {
     }
 }
 
-/// Every line so far, told on stderr as it comes.
+/// The result lines so far. Each is printed to stderr when it is added.
 #[derive(Debug, Default)]
 pub(crate) struct Report(Vec<Line>);
 
@@ -93,7 +93,7 @@ impl Report {
         self.0.push(line);
     }
 
-    /// The whole as a Markdown table.
+    /// Returns all lines as a Markdown table.
     pub(crate) fn markdown(&self) -> String {
         let mut table = "| measure | Kafka | Milena | / Kafka | floor | / floor | to reach | holds |\n\
                          |---|---|---|---|---|---|---|---|\n"

@@ -1,4 +1,4 @@
-//! The rows: what is run, in which order, and what of it is told.
+//! The benchmark rows, their order, and helpers to run and report them.
 
 mod cluster;
 mod console;
@@ -19,12 +19,12 @@ use anyhow::Context;
 use crate::report::{Goal, Line, Report};
 use crate::server::{Peer, Server};
 
-/// Bytes of a GiB.
+/// Bytes per GiB.
 const GIB: f64 = (1_u64 << 30) as f64;
 
 type Row = fn(&mut Bench) -> anyhow::Result<()>;
 
-/// Every row by name, in the order they run.
+/// All rows by name, in the order in which they run.
 pub(crate) const ROWS: &[(&str, Row)] = &[
     ("start", process::start),
     ("idle", process::idle_memory),
@@ -55,7 +55,7 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("three-brokers", cluster::three_brokers),
 ];
 
-/// Both brokers, and what was measured so far.
+/// The running brokers and the results so far.
 pub(crate) struct Bench {
     pub(crate) data: PathBuf,
     pub(crate) report: Report,
@@ -63,7 +63,7 @@ pub(crate) struct Bench {
     topics: u32,
 }
 
-/// What a piece of work took.
+/// The elapsed time and CPU time of a workload.
 #[derive(Debug, Clone, Copy)]
 struct Cost {
     seconds: f64,
@@ -71,26 +71,26 @@ struct Cost {
 }
 
 impl Bench {
-    /// Starts the brokers of `peers` below `data`.
+    /// Starts one broker for each of `peers`, with its files under `data`.
     pub(crate) fn start(data: PathBuf, peers: &[Peer]) -> anyhow::Result<Self> {
         let start = |peer: &Peer| anyhow::Ok((*peer, Server::start(*peer, &data)?));
         let brokers = peers.iter().map(start).collect::<anyhow::Result<_>>()?;
         Ok(Self { data, report: Report::default(), brokers, topics: 0 })
     }
 
-    /// Reports several measures that have no goals.
-    fn tell_all<const N: usize>(&mut self, what: &str, measures: [&str; N], results: &[(Peer, [f64; N])]) {
-        for (place, name) in measures.into_iter().enumerate() {
-            self.tell(&format!("{what}: {name}"), results, None, (|all: &[f64; N]| all[place], Goal::None));
+    /// Reports several measurements that have no goal.
+    fn tell_all<const N: usize>(&mut self, label: &str, measures: [&str; N], results: &[(Peer, [f64; N])]) {
+        for (index, name) in measures.into_iter().enumerate() {
+            self.tell(&format!("{label}: {name}"), results, None, (|all: &[f64; N]| all[index], Goal::None));
         }
     }
 
-    /// Whom is measured.
+    /// Returns the peers that are measured.
     fn peers(&self) -> impl Iterator<Item = Peer> {
         self.brokers.iter().map(|(peer, _)| *peer)
     }
 
-    /// Does `work` with each broker in turn, on a topic of its own that is gone afterwards.
+    /// Runs `work` against each broker in turn, on a new topic that is deleted afterwards.
     fn each<T>(
         &mut self,
         partitions: usize,
@@ -107,22 +107,22 @@ impl Bench {
         self.brokers.iter().map(with).collect()
     }
 
-    /// Tells one measure of what [`Bench::each`] yielded.
+    /// Reports one measurement from the results of [`Bench::each`].
     fn tell<T>(
         &mut self,
-        what: &str,
+        label: &str,
         results: &[(Peer, T)],
         floor: Option<f64>,
         (measure, goal): (impl Fn(&T) -> f64, Goal),
     ) {
-        let of =
-            |wanted: Peer| results.iter().find(|(peer, _)| *peer == wanted).map(|(_, value)| measure(value));
-        let (kafka, milena) = (of(Peer::Kafka), of(Peer::Milena));
-        self.report.push(Line { what: what.to_owned(), kafka, milena, floor, goal });
+        let value_for =
+            |target: Peer| results.iter().find(|(peer, _)| *peer == target).map(|(_, value)| measure(value));
+        let (kafka, milena) = (value_for(Peer::Kafka), value_for(Peer::Milena));
+        self.report.push(Line { what: label.to_owned(), kafka, milena, floor, goal });
     }
 }
 
-/// Times `work` and what it costs `server`. The disk is idle when it begins.
+/// Measures the elapsed time of `work` and the CPU time that `server` uses for it. Syncs the disk first.
 fn measure<T>(server: &Server, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, Cost)> {
     rustix::fs::sync();
     let (cpu, started) = (server.cpu_seconds()?, Instant::now());

@@ -18,11 +18,11 @@ use tempfile::TempDir;
 
 use crate::usage::{self, Memory};
 
-/// How long a start may take.
+/// Timeout for a start.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) const CLUSTER_ID: &str = "bWlsZW5hLWJlbmNoLTAwMA";
-/// What `kafka-server-start.sh` gives the JVM.
+/// The JVM options that `kafka-server-start.sh` uses.
 pub(crate) const KAFKA_JVM: &[&str] = &[
     "-Xmx1G",
     "-Xms1G",
@@ -40,7 +40,7 @@ const SETTINGS: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.l
     group.consumer.min.session.timeout.ms=12000\n\
     group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=1000\n";
 
-/// Whose process.
+/// The broker implementation that is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Peer {
     Kafka,
@@ -58,44 +58,44 @@ impl Peer {
     }
 }
 
-/// A running process on a directory of its own, which ends with the value.
+/// A running server process with a temporary directory. Dropping it stops the process.
 #[derive(Debug)]
 pub(crate) struct Server {
     process: Process,
     peer: Option<Peer>,
     pub(crate) address: String,
-    /// From the start of the process to its first answer.
+    /// Time from the start of the process to its first response.
     pub(crate) started_in: Duration,
     directory: TempDir,
 }
 
 impl Server {
-    /// Starts a broker below `data` and waits until it answers a Metadata request that names it.
+    /// Starts a broker with its files under `data` and waits until its Metadata response lists a broker.
     pub(crate) fn start(peer: Peer, data: &Path) -> anyhow::Result<Self> {
         Self::start_with(peer, data, |_| String::new())
     }
 
-    /// The same with further settings, made from the addresses for clients and controllers.
+    /// Like `start`, with extra settings that are built from the client and controller addresses.
     pub(crate) fn start_with(
         peer: Peer,
         data: &Path,
-        further: impl FnOnce([&str; 2]) -> String,
+        extra: impl FnOnce([&str; 2]) -> String,
     ) -> anyhow::Result<Self> {
-        let (address, directory) = Self::prepare(peer, data, further)?;
+        let (address, directory) = Self::prepare(peer, data, extra)?;
         Self::launch(peer, address, directory, &[])
     }
 
-    /// Starts Milena with further arguments.
+    /// Starts Milena with extra arguments.
     pub(crate) fn milena_with(data: &Path, arguments: &[&str]) -> anyhow::Result<Self> {
         let (address, directory) = Self::prepare(Peer::Milena, data, |_| String::new())?;
         Self::launch(Peer::Milena, address, directory, arguments)
     }
 
-    /// The address of a broker, and a directory with its configuration.
+    /// Creates a directory with the broker configuration. Returns the client address and the directory.
     fn prepare(
         peer: Peer,
         data: &Path,
-        further: impl FnOnce([&str; 2]) -> String,
+        extra: impl FnOnce([&str; 2]) -> String,
     ) -> anyhow::Result<(String, TempDir)> {
         let directory = TempDir::with_prefix_in("milena-bench-", data)?;
         let ports = [free_port()?, free_port()?];
@@ -106,7 +106,7 @@ impl Server {
             "listeners=PLAINTEXT://{client},CONTROLLER://{controller}\nadvertised.listeners=PLAINTEXT://{client}\n\
              controller.quorum.bootstrap.servers={controller}\nlog.dirs={}\n{SETTINGS}{}",
             logs.display(),
-            further([&client, &controller])
+            extra([&client, &controller])
         );
         fs::write(&properties, listeners)?;
         if peer == Peer::Kafka {
@@ -127,11 +127,11 @@ impl Server {
         Ok(Self { peer: Some(peer), ..started? })
     }
 
-    /// Kills a broker and starts it again on its directory.
+    /// Kills the broker and restarts it with the same directory.
     pub(crate) fn restart(self) -> anyhow::Result<Self> {
         let Self { mut process, peer, address, directory, .. } = self;
         process.kill();
-        Self::launch(peer.context("a floor program has nothing to come back to")?, address, directory, &[])
+        Self::launch(peer.context("cannot restart a floor program")?, address, directory, &[])
     }
 
     /// Starts this program again as a floor program in `mode`.
@@ -153,8 +153,8 @@ impl Server {
         let mut process = Process::start(command)?;
         while !is_ready(&address) {
             let ended = process.ended();
-            ensure!(ended.is_none(), "ended with {ended:?} at its start:\n{}", process.lines().join("\n"));
-            ensure!(started.elapsed() < PATIENCE, "did not answer within {PATIENCE:?}");
+            ensure!(ended.is_none(), "exited with {ended:?} during startup:\n{}", process.lines().join("\n"));
+            ensure!(started.elapsed() < PATIENCE, "did not respond within {PATIENCE:?}");
             std::thread::sleep(POLL_INTERVAL);
         }
         Ok(Self { process, peer: None, address, started_in: started.elapsed(), directory })
@@ -165,7 +165,7 @@ impl Server {
         touch_memory(self.directory.path(), bytes)
     }
 
-    /// User and system time so far, in seconds.
+    /// Returns the user and system CPU time so far, in seconds.
     pub(crate) fn cpu_seconds(&self) -> anyhow::Result<f64> {
         usage::cpu_seconds(self.process.id())
     }
@@ -174,7 +174,7 @@ impl Server {
         usage::memory(self.process.id())
     }
 
-    /// Makes a topic and waits until its leaders are known.
+    /// Creates a topic and waits until all its partition leaders are ready.
     pub(crate) fn create_topic(&self, name: &str, partitions: usize) -> anyhow::Result<()> {
         let topic = CreatableTopic {
             name: name.into(),
@@ -184,8 +184,8 @@ impl Server {
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let response = frame::exchange(&mut frame::connect(&self.address)?, 5, &request)?;
-        let refused = response.topics.iter().find(|topic| topic.error_code != 0);
-        ensure!(refused.is_none(), "topic {name} refused: {refused:?}");
+        let failed = response.topics.iter().find(|topic| topic.error_code != 0);
+        ensure!(failed.is_none(), "topic {name} was rejected: {failed:?}");
         let deadline = Instant::now() + PATIENCE;
         while leaders(&self.address, name, partitions)? < partitions {
             ensure!(Instant::now() < deadline, "topic {name} has no leaders");
@@ -202,8 +202,8 @@ impl Server {
     }
 }
 
-/// Writes and deletes as much as somebody is about to write. A virtual machine gives memory that it did not use for
-/// a while back to its host, and who touches it next pays several times over: that shall not be a server.
+/// Writes and deletes a file as large as the next workload. A virtual machine returns unused memory to its host, and the next
+/// access to that memory is several times slower. This keeps that cost out of the server's measurement.
 pub(crate) fn touch_memory(data: &Path, bytes: u64) -> anyhow::Result<()> {
     let mut file = tempfile::tempfile_in(data)?;
     let part = vec![1; 1 << 20];
@@ -217,19 +217,19 @@ fn kafka() -> Command {
 }
 
 /// Formats the directory of an Apache Kafka node.
-pub(crate) fn format_kafka(properties: &Path, further: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn format_kafka(properties: &Path, extra: &[&str]) -> anyhow::Result<()> {
     let properties = properties.to_string_lossy();
     let arguments = ["format", "-t", CLUSTER_ID, "-c", &*properties];
-    milena_tests::java::tool("kafka.tools.StorageTool", &[&arguments[..], further].concat()).map(drop)
+    milena_tests::java::tool("kafka.tools.StorageTool", &[&arguments[..], extra].concat()).map(drop)
 }
 
-/// What tells a JVM where Kafka's classes are, and to be quiet.
+/// Returns the JVM arguments that set Kafka's classpath and reduce logging.
 pub(crate) fn kafka_classes() -> [String; 3] {
     let classes = format!("{}/*", paths::cache().join("kafka/libs").display());
     ["-Dlog4j2.level=ERROR".to_owned(), "-cp".to_owned(), classes]
 }
 
-/// `MILENA_BROKER`, or the release binary beside this program.
+/// Returns `MILENA_BROKER` if set, otherwise the release binary next to this program.
 pub(crate) fn broker_binary() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("MILENA_BROKER") {
         return Ok(path.into());
@@ -248,10 +248,10 @@ fn brokers(address: &str) -> std::io::Result<usize> {
     Ok(frame::exchange(&mut frame::connect(address)?, 9, &request)?.brokers.len())
 }
 
-/// Partitions whose leader answers. The metadata names a leader before it knows itself to be one.
+/// Counts the partitions whose leader serves ListOffsets. Metadata can list a leader before that broker has become leader.
 fn leaders(address: &str, topic: &str, partitions: usize) -> anyhow::Result<usize> {
-    let wanted = |index| ListOffsetsPartition { partition_index: index, timestamp: -1, ..Default::default() };
-    let partitions = (0..partitions as i32).map(wanted).collect();
+    let latest = |index| ListOffsetsPartition { partition_index: index, timestamp: -1, ..Default::default() };
+    let partitions = (0..partitions as i32).map(latest).collect();
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
     let request = ListOffsetsRequest { topics, ..Default::default() };
     let response = frame::exchange(&mut frame::connect(address)?, 5, &request)?;

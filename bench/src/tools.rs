@@ -1,4 +1,4 @@
-//! Apache Kafka's own measuring programs, run as users run them, and what they print.
+//! Runs Apache Kafka's performance tools as a user would, and parses their output.
 
 use std::process::Command;
 
@@ -7,10 +7,10 @@ use milena_tests::paths;
 
 use crate::load::open_loop::Latency;
 
-/// The JVM of a client: room for its buffers, and its compilers as they are by default.
+/// JVM options for a client: enough heap for its buffers, and the default JIT compilers.
 const CLIENT_JVM: &[&str] = &["-Xmx512m", "-Dlog4j2.level=ERROR"];
 
-/// What ProducerPerformance says at its end, in records a second. `client` are properties of the producer.
+/// Runs ProducerPerformance and returns its final rate in records per second. `client` holds producer properties.
 pub(crate) fn producer_performance(
     address: &str,
     topic: &str,
@@ -22,22 +22,22 @@ pub(crate) fn producer_performance(
     arguments.extend(["--record-size", &record_bytes, "--throughput", "-1", "--command-property"]);
     arguments.extend(client);
     let printed = run("ProducerPerformance", &arguments)?;
-    let last = printed.lines().rfind(|line| line.contains("99.9th")).context("a summary of the producer")?;
+    let last = printed.lines().rfind(|line| line.contains("99.9th")).context("find the producer summary")?;
     number_before(last, " records/sec").with_context(|| last.to_owned())
 }
 
-/// What ConsumerPerformance says: MB (2^20 bytes) a second while it fetched.
+/// Runs ConsumerPerformance and returns its fetch rate in MB (2^20 bytes) per second.
 pub(crate) fn consumer_performance(address: &str, topic: &str, records: u64) -> anyhow::Result<f64> {
     let records = records.to_string();
     let arguments = ["--bootstrap-server", address, "--topic", topic, "--num-records", &records];
     let printed = run("ConsumerPerformance", &[&arguments[..], &["--hide-header"]].concat())?;
     let last =
-        printed.lines().rfind(|line| line.split(',').count() == 10).context("a line of ten columns")?;
+        printed.lines().rfind(|line| line.split(',').count() == 10).context("find a line with ten columns")?;
     let rate = last.split(',').nth(8).context("fetch.MB.sec")?;
     Ok(rate.trim().parse()?)
 }
 
-/// What EndToEndLatency says, with `acks=all` and records of 100 bytes. It knows whole milliseconds only.
+/// Runs EndToEndLatency with `acks=all` and records of 100 bytes. The tool reports only whole milliseconds.
 pub(crate) fn end_to_end_latency(address: &str, topic: &str, records: u64) -> anyhow::Result<Latency> {
     let printed = run("EndToEndLatency", &[address, topic, &records.to_string(), "all", "100"])?;
     let line = printed.lines().find(|line| line.starts_with("Percentiles")).context("percentiles")?;
@@ -46,7 +46,7 @@ pub(crate) fn end_to_end_latency(address: &str, topic: &str, records: u64) -> an
         .skip(1)
         .filter_map(|part| part.trim().split([',', ' ']).next()?.parse().ok())
         .collect();
-    ensure!(values.len() == 3, "three percentiles in {line}");
+    ensure!(values.len() == 3, "expected three percentiles in {line}");
     Ok(Latency { p50: values[0], p99: values[1], p999: values[2] })
 }
 

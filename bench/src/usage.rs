@@ -1,10 +1,10 @@
-//! What the operating system says that a process uses.
+//! Reads the resource usage of a process from `/proc`.
 
 use std::fs;
 
 use anyhow::Context;
 
-/// What `/proc/PID/stat` counts in: `USER_HZ`, 100 on every Linux of today.
+/// The time unit of `/proc/PID/stat`: `USER_HZ`, which is 100 on all current Linux systems.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Resident memory in bytes.
@@ -14,27 +14,27 @@ pub(crate) struct Memory {
     pub(crate) file: f64,
 }
 
-/// User and system time of a process so far, in seconds.
+/// Returns the user and system CPU time of a process so far, in seconds.
 pub(crate) fn cpu_seconds(process: u32) -> anyhow::Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let fields = stat.rsplit(')').next().context("a command in stat")?.split_whitespace();
+    let fields = stat.rsplit(')').next().context("find the command in stat")?.split_whitespace();
     // utime and stime are the fields 14 and 15, the 12th and 13th after the command.
     let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
     Ok(ticks as f64 / TICKS_PER_SECOND)
 }
 
-/// Resident memory of a process.
+/// Returns the resident memory of a process.
 pub(crate) fn memory(process: u32) -> anyhow::Result<Memory> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
     let field = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).context("a field of status")?;
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).context("find a field in status")?;
         let kibibytes: f64 = line.trim().trim_end_matches(" kB").parse()?;
         anyhow::Ok(kibibytes * 1024.0)
     };
     Ok(Memory { anonymous: field("RssAnon:")?, file: field("RssFile:")? })
 }
 
-/// Open descriptors of a process.
+/// Returns the number of open file descriptors of a process.
 pub(crate) fn descriptors(process: u32) -> anyhow::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{process}/fd"))?.count())
 }

@@ -5,7 +5,7 @@ image:
   tag: dev
   pullPolicy: IfNotPresent
 
-# The image of the brokers of clusters that name none.
+# The broker image for clusters that do not specify one.
 brokerImage: localhost/milena-broker:dev
 
 imagePullSecrets: []
@@ -13,10 +13,10 @@ imagePullSecrets: []
 nameOverride: ""
 fullnameOverride: ""
 
-# More than one waits on a Lease: only one works at a time.
+# Replicas use a Lease for leader election, so only one is active at a time.
 replicas: 1
 
-# Which namespaces the operator serves. Empty: all of them, with a ClusterRole; else a Role in each.
+# The namespaces to watch. Empty means all, with a ClusterRole. Otherwise each namespace gets a Role.
 watchNamespaces: []
 
 log:
@@ -24,7 +24,7 @@ log:
   format: json
 
 crds:
-  # Custom resource definitions come and are upgraded with this chart, and stay when it is uninstalled.
+  # The chart installs and upgrades the CRDs. They are kept when it is uninstalled.
   install: true
 
 rbac:
@@ -35,7 +35,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# Of the operator's pod. OpenShift chooses user and group itself: set both to null there.
+# Security context of the operator's pod. On OpenShift, which assigns the user and group, set both to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001
@@ -43,7 +43,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-# Refuses `helm uninstall` while topics exist that only the operator can delete.
+# Makes `helm uninstall` fail while topics exist that only the operator can delete.
 uninstallGuard:
   enabled: true
   resources:
@@ -61,12 +61,12 @@ metrics:
 
 # For clusters with the Prometheus operator, and with Grafana's sidecar for dashboards.
 monitoring:
-  # Of the PodMonitors and the PrometheusRule, for a Prometheus that selects them by label.
+  # Labels of the PodMonitors and the PrometheusRule, for a Prometheus that selects them by label.
   labels: {}
   podMonitor:
     enabled: false
     interval: 30s
-    # The names of kafka_exporter as well, for dashboards and alerts that were made for it.
+    # Also scrape metrics under the names of kafka_exporter, for existing dashboards and alerts.
     kafkaExporter: false
   alerts:
     enabled: false

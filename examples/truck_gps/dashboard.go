@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// dashboard shows once a second how the part of the fleet that this member sees moves.
+// dashboard prints a summary of the trucks in this member's partitions once a second.
 func dashboard(ctx context.Context, args []string) error {
 	if len(args) > 0 {
 		return fmt.Errorf("dashboard takes no arguments\n%s", usage)
@@ -28,7 +28,7 @@ func dashboard(ctx context.Context, args []string) error {
 	})
 }
 
-// staleAfter is when a truck goes off the board: it is silent, or another member has its partition now.
+// staleAfter is the time after which a truck is removed from the board: it stopped sending, or its partition was reassigned.
 const staleAfter = 30 * time.Second
 
 // board holds the last position of each truck.
@@ -43,7 +43,8 @@ func (b *board) update(position Position) {
 	b.records++
 }
 
-// line sums the board up; it is due a second after the first position and once a second from then on.
+// line returns a summary of the board, and whether it is due. It is due once a second, starting a second after the first
+// position.
 func (b *board) line(now time.Time) (string, bool) {
 	if b.printed.IsZero() {
 		b.printed = now

@@ -1,4 +1,4 @@
-# The group "dashboard": scale it and the ten partitions are shared out anew.
+# The consumer group "dashboard". Scaling it redistributes the ten partitions.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

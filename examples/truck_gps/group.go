@@ -12,9 +12,8 @@ import (
 
 // consume reads the topic as a member of a group until ctx is done, then leaves the group.
 //
-// Each record is handled at least once: it is marked after handle has returned, and what is marked is committed
-// every second and whenever partitions are given away. Start as many members as you like; the group shares the
-// partitions among them.
+// Each record is handled at least once: it is marked after handle returns, and marked offsets are committed every second and
+// whenever partitions are revoked. The group distributes the partitions among any number of members.
 func consume(ctx context.Context, group string, handle func(*kgo.Record)) error {
 	member := ownership{group: group, member: memberName()}
 	client, err := kgo.NewClient(
@@ -24,10 +23,10 @@ func consume(ctx context.Context, group string, handle func(*kgo.Record)) error 
 		kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // a new group reads from the beginning
 		kgo.ServerSideBalancer(),                          // the broker assigns (KIP-848): only the partitions that move pause
-		kgo.MetadataMaxAge(10*time.Second),                // how soon a member hears of new partitions
+		kgo.MetadataMaxAge(10*time.Second),                // how soon a member discovers new partitions
 		kgo.AutoCommitMarks(),
 		kgo.AutoCommitInterval(time.Second),
-		kgo.BlockRebalanceOnPoll(), // no partition is given away between poll and mark
+		kgo.BlockRebalanceOnPoll(), // no partition is revoked between poll and mark
 		kgo.OnPartitionsAssigned(member.assigned),
 		kgo.OnPartitionsRevoked(member.revoked),
 		kgo.OnPartitionsLost(member.lost),
@@ -52,8 +51,8 @@ func consume(ctx context.Context, group string, handle func(*kgo.Record)) error 
 	}
 }
 
-// leave commits what is marked and leaves the group: the other members take over at once, not after a timeout. Brokers
-// that are away are not waited for.
+// leave commits the marked offsets and leaves the group, so that the other members take over without waiting for a timeout. It
+// does not wait for unreachable brokers.
 func leave(client *kgo.Client) error {
 	leaving, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -61,20 +60,20 @@ func leave(client *kgo.Client) error {
 	return client.LeaveGroupContext(leaving)
 }
 
-// ownership knows and prints which partitions this member owns. The client calls one method at a time.
+// ownership tracks and prints the partitions that this member owns. The client never calls its methods concurrently.
 type ownership struct {
 	group, member string
 	partitions    []int32
 }
 
-// assigned is called at the end of each rebalance with what is new, which may be nothing.
+// assigned is called at the end of each rebalance with the newly assigned partitions, which may be none.
 func (o *ownership) assigned(_ context.Context, _ *kgo.Client, added map[string][]int32) {
 	o.partitions = append(o.partitions, added[topic]...)
 	slices.Sort(o.partitions)
 	fmt.Println(o)
 }
 
-// revoked is called before partitions go to another member: the last moment to commit.
+// revoked is called before partitions are reassigned to another member. It is the last chance to commit their offsets.
 func (o *ownership) revoked(ctx context.Context, client *kgo.Client, removed map[string][]int32) {
 	if err := client.CommitMarkedOffsets(ctx); err != nil {
 		fmt.Fprintf(os.Stderr, "%s: commit: %v\n", o.group, err)
@@ -82,7 +81,7 @@ func (o *ownership) revoked(ctx context.Context, client *kgo.Client, removed map
 	o.remove(removed[topic])
 }
 
-// lost is called when the group has gone on without this member: there is nothing left to commit.
+// lost is called when this member has been removed from the group, so it can no longer commit.
 func (o *ownership) lost(_ context.Context, _ *kgo.Client, removed map[string][]int32) {
 	o.remove(removed[topic])
 }

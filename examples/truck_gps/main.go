@@ -2,7 +2,7 @@
 //
 //	truck-gps trucks         sends the positions of a fleet to the topic truck_gps, keyed by truck id
 //	truck-gps dashboard      consumer group "dashboard": shows how the fleet moves
-//	truck-gps notification   share group "notification": tells who drives too fast
+//	truck-gps notification   share group "notification": reports trucks that drive too fast
 //
 // The brokers are found through KAFKA_BOOTSTRAP_SERVERS (default localhost:9092).
 package main
@@ -16,19 +16,19 @@ import (
 	"syscall"
 )
 
-// topic is where the trucks send to. All positions of one truck are in one partition, in order.
+// topic receives the positions. All positions of one truck are in one partition, in order.
 const topic = "truck_gps"
 
 const usage = `usage: truck-gps COMMAND [FLAGS]
 
   trucks [-trucks 1000] [-every 5s]   send the position of each truck, keyed by truck id
   dashboard                           read as group "dashboard": how the fleet moves
-  notification [-limit 100]           read as group "notification": who drives too fast
+  notification [-limit 100]           read as group "notification": report speeding trucks
 
 KAFKA_BOOTSTRAP_SERVERS names the brokers (default localhost:9092).`
 
 func main() {
-	// SIGTERM is how Kubernetes ends a pod: everything below stops in order when ctx is done.
+	// Kubernetes stops a pod with SIGTERM. Each command shuts down cleanly when ctx is done.
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 
@@ -66,7 +66,7 @@ func bootstrapServers() []string {
 	return strings.Split(servers, ",")
 }
 
-// memberName is what a person knows this process by: the pod's name.
+// memberName returns the name of this process in its output: the pod name, or else the host name.
 func memberName() string {
 	if pod := os.Getenv("POD_NAME"); pod != "" {
 		return pod

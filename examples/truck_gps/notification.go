@@ -11,11 +11,11 @@ import (
 
 // notification reports every position over the speed limit.
 //
-// A position needs no other position for that, so the members form a share group: the brokers hand each record to one
-// of them, however many members and partitions there are. A record that a member does not acknowledge goes to another.
+// Each position can be checked independently, so the members form a share group. The brokers deliver each record to one member,
+// regardless of the numbers of members and partitions. An unacknowledged record is redelivered to another member.
 func notification(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("notification", flag.ContinueOnError)
-	limit := flags.Float64("limit", 100, "speed in km/h above which to tell")
+	limit := flags.Float64("limit", 100, "speed in km/h above which a truck is reported")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func notification(ctx context.Context, args []string) error {
 	}
 }
 
-// judge returns the line to print for a record, if any. A record that is no position is rejected: no member could use it.
+// judge returns the line to print for a record, if any. An invalid record is rejected, because no member could process it.
 func judge(record *kgo.Record, limitKmh float64) (string, kgo.AckStatus) {
 	place := fmt.Sprintf("partition=%d offset=%d", record.Partition, record.Offset)
 	switch position, err := parsePosition(record.Value); {

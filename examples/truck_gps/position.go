@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Position is what a truck sends: the value of a record, as JSON. The record's key is the truck's id.
+// Position is the JSON value of a record that a truck sends. The record's key is the truck's id.
 type Position struct {
 	Truck     string    `json:"truck"`
 	Latitude  float64   `json:"latitude"`
@@ -29,7 +29,7 @@ func parsePosition(value []byte) (Position, error) {
 	return position, nil
 }
 
-// Truck drives around: move gives its next position.
+// Truck simulates one truck. move returns its next position.
 type Truck struct {
 	id                  string
 	latitude, longitude float64
@@ -59,7 +59,7 @@ func newFleet(size int, random *rand.Rand) []*Truck {
 	return fleet
 }
 
-// move drives for the given time, with a little less or more gas and a turn of the wheel.
+// move advances the truck by the elapsed time, with a small random change of speed and direction.
 func (t *Truck) move(elapsed time.Duration, now time.Time, random *rand.Rand) Position {
 	t.speedKmh = clamp(t.speedKmh+random.NormFloat64()*4, speedMinKmh, speedMaxKmh)
 	t.headingRadians += random.NormFloat64() * 0.2

@@ -40,7 +40,7 @@ func trucks(ctx context.Context, args []string) error {
 
 	drive(ctx, client, *count, *every)
 
-	// What is still in the client's buffer goes out before the process ends.
+	// Send the buffered records before the process exits.
 	flushing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	return client.Flush(flushing)
@@ -76,11 +76,11 @@ func send(client *kgo.Client, position Position, sent *tally) {
 		return
 	}
 	record := &kgo.Record{Key: []byte(position.Truck), Value: value, Timestamp: position.Time}
-	// A truck does not stop when the brokers are away: once the client's buffer is full, a position is dropped.
+	// Do not block while the brokers are unreachable: once the client's buffer is full, the position is dropped.
 	client.TryProduce(context.Background(), record, func(_ *kgo.Record, err error) { sent.count(err) })
 }
 
-// tally counts what became of the positions.
+// tally counts the stored and the failed positions.
 type tally struct {
 	stored, failed atomic.Int64
 	lastError      atomic.Value

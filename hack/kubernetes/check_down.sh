@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Proves that down.sh leaves the machine as up.sh found it: looks, brings a cluster up, uses it, takes it down, looks again.
-# NODES counts here too. A cluster that runs is taken down first.
+# Checks that down.sh undoes everything that up.sh did. Compares the machine state before starting a cluster with the state after
+# using and removing it. NODES applies here too. A running cluster is removed first.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 source "$here/native/settings.sh"
-[[ $EUID -eq 0 ]] || die "looking at rules and namespaces takes root"
-! has_docker || die "this is about the native Kubernetes"
+[[ $EUID -eq 0 ]] || die "inspecting firewall rules and namespaces requires root"
+! has_docker || die "this check only applies to the native Kubernetes, not to kind"
 
 section() { printf '== %s\n' "$1"; }
 
@@ -43,11 +43,11 @@ trap 'rm -rf "$work"' EXIT
 machine > "$work/before"
 "$here/up.sh"
 "$here/smoke.sh"
-# A pod that is there when the end comes.
+# Leave a pod running, so that down.sh has to stop it.
 kubectl run left-running --image=localhost/smoke:1 --image-pull-policy=Never --command -- /busybox sleep 1000 > /dev/null
 kubectl wait --for=condition=Ready pod/left-running --timeout=60s > /dev/null
 machine > "$work/during"
-! cmp -s "$work/before" "$work/during" || die "the comparison sees nothing of a running cluster"
+! cmp -s "$work/before" "$work/during" || die "the comparison does not detect a running cluster"
 "$here/down.sh"
 machine > "$work/after"
 diff -u "$work/before" "$work/after" || die "the machine is not as it was before"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# The worked example on a running Kubernetes, from `helm install` to who owns which partition.
+# Runs the example on a running Kubernetes, from `helm install` to showing the partition assignments.
 #
-# `make demo` runs it after up.sh (a cluster) and images.sh (the images in it). Every step waits for a condition with a
-# deadline; the first one that does not hold ends the script with exit status 1 and what the cluster says about it.
+# `make demo` runs it after up.sh (starts a cluster) and images.sh (loads the images). Every step waits for a condition with a
+# deadline. On the first failure, the script prints the cluster state and exits with status 1.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -12,18 +12,18 @@ operator_namespace=${DEMO_OPERATOR_NAMESPACE:-milena-system}
 partitions=10
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/milena/kubernetes
 export KUBECONFIG=${KUBECONFIG:-$tools/run/kubeconfig} PATH=$tools/bin:$PATH
-# The end-to-end tests take the operator away for moments: the two wait for each other.
+# The end-to-end tests briefly stop the operator, so they and the demo share a lock.
 turn=$tools/turn
 exec 9>> "$turn"
 flock --wait 900 9 || { echo "something else has been using the cluster for 15 minutes ($turn)" >&2; exit 1; }
-kubectl get --raw /readyz > /dev/null 2>&1 || { echo "no Kubernetes answers at $KUBECONFIG: make demo brings one up" >&2; exit 1; }
+kubectl get --raw /readyz > /dev/null 2>&1 || { echo "no Kubernetes responds at $KUBECONFIG: make demo starts one" >&2; exit 1; }
 
 started=$SECONDS
 section() { printf '\n== %s   (%d s)\n' "$*" $((SECONDS - started)); }
 say() { printf '   %s\n' "$*"; }
 k() { kubectl -n "$namespace" "$@"; }
 indent() { sed 's/^/   /'; }
-# shown COMMAND...: prints the command as a person would type it in the repository, and what it says.
+# shown COMMAND...: prints the command as a user would type it in the repository, then runs it and prints its output.
 shown() {
   local words=$*
   words=${words//"$root/"/}
@@ -36,11 +36,11 @@ fail() {
   exit 1
 }
 
-# Whatever ends the demo early: what the cluster says about it.
+# Prints the cluster state if the demo fails.
 report() {
   local status=$?
   ((status != 0)) || return 0
-  printf '\nThe demo FAILED after %d s. What there is:\n' $((SECONDS - started)) >&2
+  printf '\nThe demo FAILED after %d s. Cluster state:\n' $((SECONDS - started)) >&2
   {
     k get kafkaclusters,kafkatopics,pods,persistentvolumeclaims -o wide
     k get events --sort-by=.lastTimestamp | tail -n 15
@@ -52,7 +52,7 @@ report() {
 }
 trap report EXIT
 
-# wait_until SECONDS WHAT COMMAND...: the command succeeds before the deadline, or the demo fails.
+# wait_until SECONDS WHAT COMMAND...: retries the command until it succeeds, and fails the demo at the deadline.
 wait_until() {
   local deadline=$((SECONDS + $1)) what=$2
   shift 2
@@ -62,13 +62,13 @@ wait_until() {
   done
 }
 
-# live_pods APP: the pods that are not going away.
+# live_pods APP: lists the pods that are not terminating.
 live_pods() {
   k get pods -l "app.kubernetes.io/name=$1" \
     -o go-template='{{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}}{{"\n"}}{{end}}{{end}}'
 }
 
-# owners APP: one line per live pod, "POD [partitions]", from the last line in which the pod says what it owns.
+# owners APP: prints "POD [partitions]" for each live pod, from the last "owned" line in its log.
 owners() {
   local lines
   lines=$(k logs -l "app.kubernetes.io/name=$1" --tail=-1 --max-log-requests=30 --ignore-errors 2>/dev/null | grep '^owned ' || true)
@@ -80,8 +80,8 @@ owners() {
   ' <(live_pods "$1") <(printf '%s\n' "$lines") | sort
 }
 
-# shared_out MEMBERS: standard input (owners) has so many members, each partition is owned once, and no member has more
-# than its share.
+# shared_out MEMBERS: checks that the output of owners on standard input has MEMBERS members, that each partition has exactly one
+# owner, and that the partitions are spread evenly.
 shared_out() {
   awk -v members="$1" -v partitions="$partitions" '
     { count = 0
@@ -98,11 +98,11 @@ shared_out() {
 group_is_shared_out() { owners "$1" | shared_out "$2"; }
 print_owners() { owners "$1" | awk '{ pod = $1; $1 = ""; print pod ($0 == " []" ? "  idle" : " " $0) }' | indent; }
 
-# owner_of PARTITION: standard input (owners) to the pod.
+# owner_of PARTITION: prints the pod that owns the partition, given the output of owners on standard input.
 owner_of() { awk -v p="$1" '{ for (i = 2; i <= NF; i++) { q = $i; gsub(/[][]/, "", q); if (q == p) print $1 } }'; }
 idle_members() { awk '$2 == "[]" { print $1 }'; }
 
-# An upgrade or an uninstall that was refused or cut short leaves a release that Helm does not upgrade any more.
+# A failed or interrupted upgrade or uninstall leaves a release that Helm cannot upgrade.
 remove_stuck_release() {
   local status
   status=$(helm status milena --namespace "$operator_namespace" 2>/dev/null | awk '/^STATUS:/ { print $2 }') || return 0
@@ -117,12 +117,12 @@ install_operator() {
   kubectl -n "$operator_namespace" rollout status deployment/milena-operator --timeout=90s | indent
 }
 
-# A demo from before is taken away first, so that each run shows everything and runs the images of now.
+# Removes an earlier demo first, so that each run shows all steps and uses the current images.
 start_afresh() {
   kubectl create namespace "$namespace" >/dev/null 2>&1 || true
   [[ -n $(k get kafkaclusters -o name) ]] || return 0
-  section "An earlier demo is taken away"
-  # The applications first, while there is a broker that they can say goodbye to.
+  section "Removing an earlier demo"
+  # Delete the applications first, so that they can leave their groups while a broker is still running.
   shown k delete deployments --all --timeout=60s
   k wait --for=delete pods -l app.kubernetes.io/part-of=truck-gps --timeout=60s >/dev/null
   shown k delete kafkatopics,kafkaclusters --all --cascade=foreground --timeout=90s
@@ -161,13 +161,13 @@ logs_match() { k logs "deployment/$1" --tail=-1 | grep -q "$2"; }
 show_picture() {
   local members=$1
   shift
-  section "Picture of $members: $*"
+  section "Group of $members: $*"
   shown k scale deployment/dashboard --replicas="$members"
   wait_until 60 "$members members share $partitions partitions" group_is_shared_out dashboard "$members"
   print_owners dashboard
 }
 
-# The replacement that the Deployment starts may join in time to be given the partition: then another owner goes.
+# The replacement pod may join in time to get the partition. In that case, retry with another owner.
 delete_an_owner() {
   section "An owner's pod is deleted: an idle member takes over"
   local before owner idle partition successor
@@ -188,12 +188,12 @@ delete_an_owner() {
   fail "no idle member took over"
 }
 
-# Every line in which the first member says what it owns has the partition that it still has.
+# Checks that the first member never lost the partition that it still owns: each of its "owned" lines must contain it.
 first_member_read_on() {
   local kept
   kept=$(owners dashboard | awk -v pod="$1" '$1 == pod { gsub(/[][]/, "", $2); print $2 }')
   [[ -z $(k logs "$1" | sed -n 's/^owned .*partitions=//p' | sed -n '/[0-9]/,$p' | grep -vw "${kept:-none}") ]] ||
-    fail "$1 has given up partition $kept in between"
+    fail "$1 temporarily lost partition $kept"
   say "$1 has read partition $kept throughout: members pause only the partitions that move."
 }
 
@@ -218,27 +218,27 @@ refuse_decrease() {
     fail "a decrease from $partitions to 5 partitions was accepted: $message"
   fi
   indent <<<"$message"
-  grep -qw "$partitions" <<<"$message" && grep -qw 5 <<<"$message" || fail "the refusal does not name both numbers"
+  grep -qw "$partitions" <<<"$message" && grep -qw 5 <<<"$message" || fail "the error message does not name both numbers"
   [[ $(k get kafkatopic truck-gps -o jsonpath='{.spec.partitions}') == "$partitions" ]] || fail "the topic's partitions changed"
 }
 
 go_on() {
   local bootstrap
   bootstrap=$(k get kafkacluster demo -o jsonpath='{.status.listeners[0].bootstrapServers}')
-  section "It runs. How to go on"
+  section "The demo is running. Next steps"
   cat <<TEXT | indent
 export KUBECONFIG=$KUBECONFIG
 
 The clusters and topics:                 kubectl -n $namespace get milena
 The records, as they arrive:             kubectl -n $namespace logs -f deployment/dashboard
-Another picture, and who owns what:      kubectl -n $namespace scale deployment/dashboard --replicas=3
+Scale, and show the assignment:          kubectl -n $namespace scale deployment/dashboard --replicas=3
                                          kubectl -n $namespace logs -l app.kubernetes.io/name=dashboard --tail=-1 --max-log-requests=12 | grep ^owned
 More partitions:                         kubectl -n $namespace patch kafkatopic truck-gps --type merge -p '{"spec":{"partitions":12}}'
 The broker comes back with its data:     kubectl -n $namespace delete pod demo-broker-0
 Clients in the cluster connect to:       $bootstrap
 A client on this machine:                hack/kubernetes/inside.sh kcat -b $bootstrap -L
 
-make kubernetes-down ends it all.
+make kubernetes-down removes the cluster.
 TEXT
 }
 
@@ -256,4 +256,4 @@ delete_an_owner
 share_the_work
 refuse_decrease
 go_on
-printf '\nThe demo held in %d s.\n' $((SECONDS - started))
+printf '\nThe demo passed in %d s.\n' $((SECONDS - started))

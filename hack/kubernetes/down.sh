@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Removes everything that up.sh made; the built tools stay in the cache.
+# Removes everything that up.sh created. The built tools stay in the cache.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 

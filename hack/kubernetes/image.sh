@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a container image without Docker, of what rootfs.sh puts into its root.
+# Builds a container image without Docker, from the root file system that rootfs.sh creates.
 # Usage: image.sh NAME:TAG ARCHIVE USER SOURCE=TARGET... -- ENTRYPOINT...
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Puts broker, operator and the example into images: an archive of each, loaded into every node of a cluster that runs.
-# Usage: images.sh BINARIES ARCHIVES (folders) [all], where `all` adds the image for compose files
+# Builds image archives of the broker, the operator and the example. If a cluster is running, loads them into every node.
+# Usage: images.sh BINARIES ARCHIVES (directories) [all], where `all` adds the image for compose files
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 
@@ -9,7 +9,7 @@ binaries=$1 archives=$2
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# Debugging information is most of a quick build.
+# Debug information makes up most of the size of a quick build.
 for name in milena milena-operator; do strip --strip-debug -o "$work/$name" "$binaries/$name"; done
 (cd "$here/../../examples/truck_gps" && quick_go build -ldflags '-s -w' -o "$work/truck-gps" .)
 
@@ -19,7 +19,7 @@ for package in milena-tools milena-operator; do
 done
 sbom=/usr/share/doc/milena/sbom.cdx.json
 image() { "$here/image.sh" "localhost/$1:dev" "$archives/$1.tar" 10001 "${@:2}" -- "/usr/bin/$1"; }
-# Brokers and the tools are one program, so that `kubectl exec POD -- kafka-topics` works.
+# The broker and the tools are one binary, so that `kubectl exec POD -- kafka-topics` works.
 mapfile -t links < <("$work/milena" names | sed 's|.*|@milena=/usr/bin/&|')
 image milena-broker "$work/milena=/usr/bin/milena" "$work/milena-tools.json=$sbom" "${links[@]}"
 image milena-operator "$work/milena-operator=/usr/bin/milena-operator" "$work/milena-operator.json=$sbom"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs a command of this machine with the names of the native cluster: `inside.sh kcat -b demo-bootstrap.truck-gps.svc:9092 -L`.
-# Service addresses are routed on the machine already; only the names are known to the cluster's DNS alone. With kind,
-# whose nodes are containers, clients run in a pod instead.
+# Runs a local command with the DNS of the native cluster: `inside.sh kcat -b demo-bootstrap.truck-gps.svc:9092 -L`. Service
+# addresses are already routed on this machine, but only the cluster DNS resolves their names. With kind, whose nodes are
+# containers, run clients in a pod instead.
 set -euo pipefail
 source "$(dirname "$0")/native/settings.sh"
 

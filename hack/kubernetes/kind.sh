@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The same cluster where Docker answers: one node, or NODES of them, each in its own zone.
+# Starts or removes the cluster with kind, if Docker is available. It has one node, or NODES nodes in separate zones.
 # Usage: kind.sh up | kind.sh down
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
@@ -27,7 +27,7 @@ case $1 in
     kind delete cluster --name "$kind_cluster" 2> /dev/null || true
     printf 'kind: Cluster\napiVersion: kind.x-k8s.io/v1alpha4\nnodes:\n%s\n' "$(nodes)" |
       kind create cluster --name "$kind_cluster" --kubeconfig "$KUBECONFIG" --config - --wait 180s
-    # The control plane's node takes pods too, as the native one does.
+    # Allow pods on the control plane node, as in the native cluster.
     kubectl taint nodes --all node-role.kubernetes.io/control-plane- > /dev/null 2>&1 || true
     ;;
   down)

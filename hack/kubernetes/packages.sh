@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs those of the named Debian or Ubuntu packages that are missing.
-# Usage: packages.sh [package...], without a name all that a cluster and the images in it need
+# Usage: packages.sh [package...]. Without arguments, installs everything that a cluster and its images need.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 

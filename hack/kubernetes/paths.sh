@@ -1,10 +1,10 @@
-# Sourced by every script here: where things lie, and the little that all of them need.
+# Sourced by every script in this directory. Defines paths and shared helper functions.
 # shellcheck shell=bash disable=SC2034
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 base=${XDG_CACHE_HOME:-$HOME/.cache}/milena/kubernetes
 bin=$base/bin
-# Everything that a running cluster consists of; down.sh removes the folder.
+# Holds all state of a running cluster. down.sh removes this directory.
 run=$base/run
 export KUBECONFIG=$run/kubeconfig
 export PATH=$bin:$PATH
@@ -25,7 +25,7 @@ wait_for() {
   done
 }
 
-# Waits until nobody else uses the cluster (the demo and the end-to-end tests), and keeps it until the script ends.
+# Takes the cluster lock, which the demo and the end-to-end tests share, and holds it until the script ends.
 take_turn() {
   mkdir -p "$base"
   exec 9>> "$base/turn"
@@ -34,7 +34,7 @@ take_turn() {
 
 has_docker() { command -v docker > /dev/null && docker info > /dev/null 2>&1; }
 
-# Whether a cluster that up.sh made runs.
+# Succeeds if a cluster started by up.sh is running.
 cluster_runs() {
   if has_docker; then
     [[ -x $bin/kind ]] && kind get clusters 2> /dev/null | grep -qx "$kind_cluster"
@@ -43,15 +43,15 @@ cluster_runs() {
   fi
 }
 
-# quick_go build|list ARGUMENT...: programs that only have to be compiled soon, not to be fast. Without inlining Go compiles in
-# two thirds of the time, and leaves out debug information too. All programs share these flags, and with them packages.
+# quick_go build|list ARGUMENT...: runs Go for fast compilation rather than fast code. Without inlining and debug information,
+# compiling takes two thirds of the time. All programs use the same flags, so they share cached packages.
 quick_go() {
   local command=$1
   shift
   CGO_ENABLED=0 GOGC=400 go "$command" '-gcflags=all=-l -dwarf=false' "$@"
 }
 
-# as_root COMMAND...: with sudo where that is needed, and with our own folders all the same.
+# as_root COMMAND...: runs the command as root, with sudo if needed, and keeps the calling user's directories.
 as_root() {
   if [[ $EUID -eq 0 ]]; then
     "$@"

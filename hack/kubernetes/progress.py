@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Runs long builds side by side and shows how far they are, with an estimate of the time left.
+"""Runs long builds in parallel and shows their progress, with an estimate of the remaining time.
 
 Usage: progress.py NAME=COMMAND...
 
-A build reports its progress as `done/total:` in its output, as cargo and tools.sh do. What it writes besides is kept, and
-printed if it fails. On a terminal one line is kept up to date; elsewhere a line comes every 30 seconds.
+A build reports its progress as `done/total:` in its output, as cargo and tools.sh do. Its other output is saved, and printed
+if the build fails. On a terminal, one status line is updated in place; otherwise a line is printed every 30 seconds.
 """
 
 import os
@@ -21,7 +21,7 @@ LINES_OF_A_FAILURE = 40
 
 @dataclass
 class Build:
-    """One command that runs; a thread of its own reads its output."""
+    """One running command. A separate thread reads its output."""
 
     name: str
     command: str
@@ -33,7 +33,7 @@ class Build:
     status: int | None = None
 
     def run(self) -> None:
-        """Runs the command to its end. Cargo shows its steps to a pipe only when it is asked to."""
+        """Runs the command to completion. Cargo prints progress to a pipe only if these variables are set."""
         environment = os.environ | {"CARGO_TERM_PROGRESS_WHEN": "always", "CARGO_TERM_PROGRESS_WIDTH": "80"}
         with subprocess.Popen(
             ["bash", "-c", self.command], env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
@@ -51,7 +51,7 @@ class Build:
         self.done, self.total = done, total
 
     def seconds_left(self) -> float | None:
-        """The time that the steps left will take at the pace so far."""
+        """Estimates the time for the remaining steps from the rate so far."""
         if self.status is not None:
             return 0
         steps = self.done - self.done_at_first
@@ -64,15 +64,15 @@ class Build:
         return f"{self.name} {percent} %"
 
     def fail(self) -> None:
-        """Prints the end of what the build wrote, without the steps."""
+        """Prints the end of the build's output, without the progress lines."""
         text = self.output.replace(b"\r", b"\n").decode(errors="replace")
         lines = [line for line in text.splitlines() if line.strip() and not STEP.search(line.encode())]
         print(f"{self.name} failed: {self.command}", *lines[-LINES_OF_A_FAILURE:], sep="\n", file=sys.stderr)
 
 
 def summary(builds: list[Build]) -> str:
-    """All builds on one line. They share the processor, so that the end of one speeds up the others: the time left is the
-    mean of what each would need at its pace so far."""
+    """Returns one status line for all builds. They share the CPU, so the others speed up when one ends. The remaining time
+    is therefore the mean of their individual estimates."""
     line = "compiling: " + ", ".join(map(str, builds))
     estimates = [seconds for build in builds if (seconds := build.seconds_left()) is not None]
     if len(estimates) < len(builds):
@@ -82,7 +82,7 @@ def summary(builds: list[Build]) -> str:
 
 
 def show(builds: list[Build]) -> None:
-    """Keeps people up to date until every build has ended."""
+    """Runs the builds and prints their progress until all have ended."""
     terminal = sys.stdout.isatty()
     pause = 1 if terminal else 30
     threads = [threading.Thread(target=build.run) for build in builds]

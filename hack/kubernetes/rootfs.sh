@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the root folder of a container image: the named files, the shared libraries they need, and nothing else.
-# Usage: rootfs.sh FOLDER USER SOURCE=TARGET..., where @NAME in the place of SOURCE makes a link to NAME
+# Creates the root file system of a container image, with only the given files and the shared libraries they need.
+# Usage: rootfs.sh DIRECTORY USER SOURCE=TARGET... If SOURCE is @NAME, TARGET becomes a symbolic link to NAME.
 set -euo pipefail
 
 root=$1 user=$2
@@ -13,8 +13,8 @@ echo 'hosts: files dns' > "$root/etc/nsswitch.conf"
 certificates=/etc/ssl/certs/ca-certificates.crt
 [[ ! -f $certificates ]] || install -D -m 644 "$certificates" "$root$certificates"
 
-# The libraries of a dynamic binary, at the paths where its loader looks for them, and those that libc itself loads for
-# name look-ups (a part of libc since 2.34).
+# Lists the libraries of a dynamic binary at the paths that its loader uses. Also lists the libraries that libc loads for name
+# resolution (built into libc since 2.34).
 libraries() {
   local found libc
   found=$(ldd "$1" 2> /dev/null | awk '/=> \//{ print $3 } $1 ~ /^\//{ print $1 }' || true)

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Proves the cluster from inside pods: names resolve, a Service answers pod and host, a non-root pod writes its volume.
+# Smoke test of the cluster: DNS works in pods, a Service is reachable from pods and the host, and a non-root pod can write to its
+# volume.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 
@@ -49,9 +50,9 @@ kubectl -n "$namespace" wait --for=condition=Ready pod/web pod/client --timeout=
 inside() { kubectl -n "$namespace" exec client -- /busybox "$@"; }
 wait_for 30 "DNS inside a pod" inside nslookup "web.$namespace.svc.cluster.local"
 wait_for 30 "the Service from a pod" inside wget -q -O - "http://web.$namespace.svc.cluster.local/"
-[[ $(inside wget -q -O - "http://web.$namespace.svc.cluster.local/") == written ]] || die "the volume holds something else"
+[[ $(inside wget -q -O - "http://web.$namespace.svc.cluster.local/") == written ]] || die "the volume has unexpected contents"
 if ! has_docker; then
   cluster_ip=$(kubectl -n "$namespace" get service web -o jsonpath='{.spec.clusterIP}')
-  [[ $(busybox wget -q -O - "http://$cluster_ip/") == written ]] || die "the Service does not answer the host"
+  [[ $(busybox wget -q -O - "http://$cluster_ip/") == written ]] || die "the Service is not reachable from the host"
 fi
 say "DNS, Services and volumes work"

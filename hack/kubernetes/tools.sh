@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Puts the commands of a test cluster into the cache. Where micromamba is at hand and Docker is not, conda-forge has them
-# ready-made; kind, which only Docker needs, is not among them. Elsewhere Go compiles them: one program of tools/, once per
-# pinned version, and a link to it for each command.
-# Usage: tools.sh all | tools.sh clients (kubectl, helm and kind, enough where Docker runs the cluster)
-#        tools.sh, for the kind of cluster that up.sh makes here
+# Installs the commands of a test cluster into the cache. With micromamba and without Docker, they come from conda-forge; kind is
+# not included, because only Docker needs it. Otherwise Go compiles tools/ into one program, once per pinned version, with a
+# symbolic link for each command.
+# Usage: tools.sh all | tools.sh clients (kubectl, helm and kind, enough if Docker runs the cluster)
+#        Without an argument, installs what up.sh needs on this machine.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 
@@ -28,7 +28,7 @@ install() {
   echo "${ready_made[*]}" > "$program.pin"
 }
 
-# Reports each package as `done/total: package`, and passes on what else Go says.
+# Prints each compiled package as `done/total: package`, and passes Go's other output through.
 compile() {
   local packages count=0 line
   packages=$(quick_go list -tags "$form" -deps -f '{{if .Stale}}{{.ImportPath}}{{end}}' . | wc -l)
@@ -43,7 +43,7 @@ exec 8> "$program.lock"
 flock 8
 if command -v micromamba > /dev/null && ! has_docker; then
   ! install || exit 0
-  say "conda-forge does not have them for this machine: compiling"
+  say "conda-forge does not have the tools for this machine: compiling them"
 fi
 ! has all "$pin" || exit 0
 ! has "$form" "$pin" || exit 0

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A real Kubernetes: kind where Docker answers, else as host processes. Returns at once when it is up already.
+# Starts a real Kubernetes: with kind if Docker is available, otherwise as host processes. Does nothing if it is already up.
 # NODES=3 gives three nodes in three zones.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"

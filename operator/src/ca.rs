@@ -1,10 +1,11 @@
-//! The certificate authority of a cluster, which signs the certificates of nodes and users. No client, no clock, no file.
+//! The certificate authority (CA) of a cluster, which signs node and user certificates. This module uses no client, clock or
+//! file.
 //!
-//! A user's certificate says nothing but the name (`CN=alice`) and is good for clients alone. That of a node also has an
-//! organisation, so that no user can be named like a node, and is good for servers too: where nodes dial each other by
-//! address, this is what tells a node from a user.
+//! A user certificate has only a common name (`CN=alice`) and is valid only for client authentication. A node certificate also
+//! has an organisation, so that no user can have the same subject as a node, and is valid for server authentication too. When
+//! nodes connect to each other by IP address, this is how a node is distinguished from a user.
 //!
-//! Source: RFC 5280; `Ca` of Strimzi for what people have.
+//! Sources: RFC 5280, and Strimzi's `Ca` class for the behaviour that users expect.
 
 mod certificate;
 
@@ -19,22 +20,22 @@ use thiserror::Error;
 
 pub(crate) use self::certificate::Certificate;
 
-/// What the certificates of nodes and of the operator say beside their names.
+/// The organisation in the subject of node and operator certificates.
 pub(crate) const NODE_ORGANISATION: &str = "kafka.milena.dev";
-/// Characters of a common name (RFC 5280, `ub-common-name`).
+/// Maximum length of a common name in characters (RFC 5280, `ub-common-name`).
 const COMMON_NAME_MAX: usize = 64;
-/// Certificates begin to be valid this long before they are issued, for machines whose clocks are behind.
+/// Certificates are backdated by this much, for machines whose clocks are behind.
 const CLOCK_SKEW: Duration = Duration::from_secs(600);
 const DAY_SECONDS: i64 = 86_400;
 
-/// Why there is no certificate.
+/// An error while loading a CA or issuing a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum AuthorityError {
-    #[error("{0} is too long for the name in a certificate: it may have {COMMON_NAME_MAX} characters")]
+    #[error("{0} is too long for a certificate name: the limit is {COMMON_NAME_MAX} characters")]
     NameTooLong(String),
-    #[error("the certificate of the authority cannot be used: {0}")]
+    #[error("the CA certificate cannot be used: {0}")]
     Unusable(String),
-    #[error("the certificate was not made: {0}")]
+    #[error("cannot create the certificate: {0}")]
     Failed(String),
 }
 
@@ -44,7 +45,7 @@ impl From<rcgen::Error> for AuthorityError {
     }
 }
 
-/// A certificate that signs others, with its key.
+/// A CA certificate and its private key.
 #[derive(Debug)]
 pub(crate) struct Authority {
     certificate: String,
@@ -67,7 +68,7 @@ impl std::fmt::Debug for Issued {
 }
 
 impl Authority {
-    /// A new authority that signs itself.
+    /// Creates a self-signed CA.
     pub(crate) fn new(common_name: &str, now: Timestamp, days: u32) -> Result<Self, AuthorityError> {
         let (mut params, not_after) = params(&[(DnType::CommonName, common_name)], now, days)?;
         of_authority(&mut params);
@@ -76,51 +77,51 @@ impl Authority {
         Ok(Self { certificate, issuer: Issuer::new(params, key), not_after })
     }
 
-    /// An authority as [`Self::certificate`] and [`Self::key`] had it.
+    /// Loads a CA from the output of [`Self::certificate`] and [`Self::key`].
     pub(crate) fn from_pem(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
         let unusable = |error: rcgen::Error| AuthorityError::Unusable(error.to_string());
-        let known = known(certificate)?;
-        if !known.has_key(key) {
-            return Err(AuthorityError::Unusable("it does not belong to the key".to_owned()));
+        let parsed = known(certificate)?;
+        if !parsed.has_key(key) {
+            return Err(AuthorityError::Unusable("it does not match the private key".to_owned()));
         }
         let key = KeyPair::from_pem(key.trim()).map_err(unusable)?;
         let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(unusable)?;
-        Ok(Self { certificate: certificate.to_owned(), issuer, not_after: known.not_after })
+        Ok(Self { certificate: certificate.to_owned(), issuer, not_after: parsed.not_after })
     }
 
-    /// Its own certificate, in PEM: what verifies those that it signs.
+    /// Returns the CA certificate in PEM, which verifies the certificates that this CA signs.
     pub(crate) fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// By what its certificate is told from others, as the metrics of brokers have it.
+    /// Returns the fingerprint of the CA certificate, in the form that broker metrics report.
     pub(crate) fn fingerprint(&self) -> String {
-        Certificate::read(&self.certificate).map(|known| known.fingerprint).unwrap_or_default()
+        Certificate::read(&self.certificate).map(|parsed| parsed.fingerprint).unwrap_or_default()
     }
 
-    /// The certificate of `next` as this authority signs it: clients that trust this one alone then trust those that `next`
-    /// signs.
+    /// Returns the certificate of `next`, cross-signed by this CA. With it, clients that trust only this CA also trust the
+    /// certificates that `next` signs.
     pub(crate) fn endorse(&self, next: &Self) -> Result<String, AuthorityError> {
-        let known = known(&next.certificate)?;
-        let (mut params, _) = params(&[(DnType::CommonName, &known.common_name)], known.not_before, 0)?;
+        let parsed = known(&next.certificate)?;
+        let (mut params, _) = params(&[(DnType::CommonName, &parsed.common_name)], parsed.not_before, 0)?;
         of_authority(&mut params);
         params.not_after = date_time_ymd(1970, 1, 1) + since_1970(self.not_after.min(next.not_after));
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(next.issuer.key(), &self.issuer)?.pem())
     }
 
-    /// Its private key, in PEM.
+    /// Returns the private key in PEM.
     pub(crate) fn key(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// When it expires, and every certificate that it signs with it.
+    /// Returns the expiry time of the CA. No certificate that it signs is valid for longer.
     pub(crate) fn not_after(&self) -> Timestamp {
         self.not_after
     }
 
     #[allow(dead_code, reason = "users are about to get certificates from here")]
-    /// A certificate with which the user `name` logs in. The user is `User:CN=name`.
+    /// Issues a client certificate for the user `name`. The principal is `User:CN=name`.
     pub(crate) fn issue_to_user(
         &self,
         name: &str,
@@ -131,7 +132,8 @@ impl Authority {
         self.sign(params, not_after, &[ExtendedKeyUsagePurpose::ClientAuth])
     }
 
-    /// A certificate for nodes that are reached at `names`, names in DNS or addresses. They are the user [`node_user`].
+    /// Issues a certificate for nodes that are reached at `names` (DNS names or IP addresses). [`node_user`] returns their
+    /// principal.
     pub(crate) fn issue_to_node(
         &self,
         name: &str,
@@ -167,18 +169,18 @@ fn known(certificate: &str) -> Result<Certificate, AuthorityError> {
     Certificate::read(certificate).ok_or_else(|| AuthorityError::Unusable("no certificate in PEM".to_owned()))
 }
 
-/// What authorities may do, and nobody else.
+/// Sets the constraints and key usages that only a CA may have.
 fn of_authority(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 }
 
-/// The user whom brokers see where a node, or the operator, logs in by its certificate.
+/// Returns the principal of a node, or of the operator, that authenticates with its certificate.
 pub(crate) fn node_user(name: &str) -> String {
     format!("User:CN={name},O={NODE_ORGANISATION}")
 }
 
-/// Parameters of a certificate for `subject`, and when it expires.
+/// Returns the parameters and expiry time of a certificate for `subject`.
 fn params(
     subject: &[(DnType, &str)],
     now: Timestamp,
@@ -192,7 +194,7 @@ fn params(
         }
         params.distinguished_name.push(kind.clone(), *value);
     }
-    // Certificates count seconds.
+    // Certificate times have a resolution of one second.
     let end = now.as_second().saturating_add(i64::from(days) * DAY_SECONDS);
     let not_after = Timestamp::from_second(end).map_err(|error| AuthorityError::Failed(error.to_string()))?;
     params.not_before = date_time_ymd(1970, 1, 1) + since_1970(now).saturating_sub(CLOCK_SKEW);
@@ -220,17 +222,17 @@ mod tests {
 
     #[test]
     fn certificates_say_whom_they_are_for_and_how_long() {
-        let authority = authority();
+        let ca = authority();
         let names =
             ["demo-bootstrap.ns.svc", "*.demo-brokers.ns.svc", "10.0.0.7", "fd00::7"].map(str::to_owned);
-        let issued = authority.issue_to_node("demo-broker", &names, at(1), 30).unwrap();
+        let issued = ca.issue_to_node("demo-broker", &names, at(1), 30).unwrap();
         let read = Certificate::read(&issued.certificate).unwrap();
         assert_eq!((read.not_after, issued.not_after), (at(31), at(31)));
         assert_eq!(read.not_before, at(1) - k8s_openapi::jiff::SignedDuration::from_mins(10));
         assert_eq!(read.names, names);
-        assert!(read.is_of(&authority));
-        assert!(!read.is_of(&self::authority()), "another authority of that name");
-        assert_eq!(Certificate::read(authority.certificate()).unwrap().not_after, at(100));
+        assert!(read.is_of(&ca));
+        assert!(!read.is_of(&self::authority()), "a different CA with the same name");
+        assert_eq!(Certificate::read(ca.certificate()).unwrap().not_after, at(100));
     }
 
     #[test]
@@ -259,7 +261,7 @@ mod tests {
     fn an_endorsed_authority_is_trusted_through_the_one_before() {
         let now = Timestamp::now();
         let [first, second] = ["first", "second"].map(|name| Authority::new(name, now, 100).unwrap());
-        let endorsed = first.endorse(&second).unwrap();
+        let cross_signed = first.endorse(&second).unwrap();
         let issued = second.issue_to_node("demo", &["a".to_owned()], now, 50).unwrap();
         let check = |chain: &str| {
             let keys = [
@@ -270,8 +272,8 @@ mod tests {
             let value = |key: &str| Some(keys.iter().find(|(name, _)| *name == key)?.1.to_owned());
             milena_client::security::TlsSettings::read(&value).unwrap().check_among_equals()
         };
-        check(&issued.certificate).expect_err("the first knows nothing of the second");
-        check(&format!("{}{endorsed}", issued.certificate)).unwrap();
+        check(&issued.certificate).expect_err("the second CA is not trusted without the cross-signed certificate");
+        check(&format!("{}{cross_signed}", issued.certificate)).unwrap();
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the API server has, kept up to date by watches: reconciling reads from here and asks the API server nothing.
+//! Caches of Kubernetes objects, kept up to date by watches. Reconcilers read from these caches instead of the API server.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -23,16 +23,16 @@ use crate::crd::{KafkaCluster, KafkaTopic, KafkaUser};
 use crate::names::{CLUSTER_LABEL, ClusterKey, MANAGED_BY_LABEL, MANAGER};
 use crate::queue::Queue;
 
-/// A copy of the manifest, which `kubectl apply` leaves.
+/// The annotation in which `kubectl apply` stores a copy of the manifest.
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// How long the operator waits for kinds that an installation of version 0.1.0 neither has nor grants.
+/// How long the operator waits for the kinds that a version 0.1.0 installation has no CRD or RBAC permission for.
 const NEWER_KINDS_PATIENCE: Duration = Duration::from_secs(10);
 
-/// All objects of one kind in the namespaces that are served. Clones share them.
+/// All objects of one kind in the watched namespaces. Clones share the objects.
 #[derive(Debug, Clone)]
 pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
-    /// One for each served namespace, or one for all.
+    /// One store per watched namespace, or a single store for all namespaces.
     stores: Vec<Store<K>>,
 }
 
@@ -42,23 +42,23 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
         self.stores.iter().find_map(|store| store.get(&reference))
     }
 
-    pub(crate) fn filter(&self, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
-        self.stores.iter().flat_map(|store| store.state_filter(&wanted)).collect()
+    pub(crate) fn filter(&self, predicate: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        self.stores.iter().flat_map(|store| store.state_filter(&predicate)).collect()
     }
 }
 
-/// Every kind that is read.
+/// The caches of all kinds that the operator reads.
 #[derive(Debug)]
 pub(crate) struct Caches {
     pub(crate) clusters: Cache<KafkaCluster>,
     pub(crate) topics: Cache<KafkaTopic>,
     pub(crate) users: Cache<KafkaUser>,
-    /// All that there are, without their contents.
+    /// Metadata of all Secrets, without their data.
     pub(crate) secrets: Cache<PartialObjectMeta<Secret>>,
     pub(crate) stateful_sets: Cache<StatefulSet>,
     pub(crate) services: Cache<Service>,
     pub(crate) config_maps: Cache<ConfigMap>,
-    /// Secrets with certificates of clusters.
+    /// The Secrets that hold cluster certificates.
     pub(crate) certificates: Cache<Secret>,
     pub(crate) service_accounts: Cache<ServiceAccount>,
     pub(crate) network_policies: Cache<NetworkPolicy>,
@@ -67,20 +67,20 @@ pub(crate) struct Caches {
     pub(crate) claims: Cache<PersistentVolumeClaim>,
 }
 
-/// The kinds of work that events lead to.
+/// The work queues that watch events are added to.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     pub(crate) clusters: Queue,
-    /// The topics of a cluster, as one piece of work.
+    /// One entry reconciles all topics of a cluster.
     pub(crate) topics: Queue,
-    /// The users of a cluster, as one piece of work.
+    /// One entry reconciles all users of a cluster.
     pub(crate) users: Queue,
 }
 
 /// Starts the watches.
 pub(crate) struct Watches<'a> {
     pub(crate) client: Client,
-    /// Empty stands for all.
+    /// An empty list means all namespaces.
     pub(crate) namespaces: Vec<String>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) stop: CancellationToken,
@@ -88,7 +88,7 @@ pub(crate) struct Watches<'a> {
 }
 
 impl Watches<'_> {
-    /// Starts them all and waits until each has seen everything there is.
+    /// Starts all watches and waits until each has completed its initial list.
     pub(crate) async fn start(&self) -> anyhow::Result<Caches> {
         let users = self.watch(false, |user: &KafkaUser, queues| queues.users.push(user.cluster()));
         let caches = Caches {
@@ -120,7 +120,7 @@ impl Watches<'_> {
         Ok(caches)
     }
 
-    /// Objects that belong to a cluster, known by their label.
+    /// Watches objects that belong to a cluster, identified by their label.
     fn watch_part<K>(&self) -> Cache<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -138,7 +138,7 @@ impl Watches<'_> {
         })
     }
 
-    /// Whoever makes, changes or deletes a Secret of a user: the user follows.
+    /// Watches all Secrets, and queues a KafkaUser for reconciliation when one of its Secrets is created, changed or deleted.
     fn watch_secrets(&self, users: Cache<KafkaUser>) -> Cache<PartialObjectMeta<Secret>> {
         self.watch(false, move |secret: &PartialObjectMeta<Secret>, queues| {
             let (namespace, name) = (secret.namespace(), secret.name_any());
@@ -147,7 +147,7 @@ impl Watches<'_> {
         })
     }
 
-    fn watch<K>(&self, only_ours: bool, seen: impl Fn(&K, &Queues) + Clone + Send + 'static) -> Cache<K>
+    fn watch<K>(&self, only_ours: bool, on_change: impl Fn(&K, &Queues) + Clone + Send + 'static) -> Cache<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -165,7 +165,7 @@ impl Watches<'_> {
         if apis.is_empty() {
             apis.push(Api::all(self.client.clone()));
         }
-        let stores = apis.into_iter().map(|api| self.watch_one(api, only_ours, seen.clone())).collect();
+        let stores = apis.into_iter().map(|api| self.watch_one(api, only_ours, on_change.clone())).collect();
         Cache { stores }
     }
 
@@ -173,7 +173,7 @@ impl Watches<'_> {
         &self,
         api: Api<K>,
         only_ours: bool,
-        seen: impl Fn(&K, &Queues) + Send + 'static,
+        on_change: impl Fn(&K, &Queues) + Send + 'static,
     ) -> Store<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -190,21 +190,21 @@ impl Watches<'_> {
             config = config.labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
         }
         let events = watch(api, config).default_backoff().modify(forget_the_unread).reflect(writer);
-        let (queues, known) = (self.queues.clone(), reader.clone());
+        let (queues, cached) = (self.queues.clone(), reader.clone());
         let follow = async move {
             tokio::pin!(events);
-            // What vanished while the watch was down is found by looking at all that was there before.
+            // Remember the objects from before a relist, to detect those that were deleted while the watch was down.
             let mut before = Vec::new();
             while let Some(event) = events.next().await {
                 match event {
-                    Ok(Event::Apply(object) | Event::Delete(object)) => seen(&object, &queues),
-                    Ok(Event::Init) => before = known.state(),
+                    Ok(Event::Apply(object) | Event::Delete(object)) => on_change(&object, &queues),
+                    Ok(Event::Init) => before = cached.state(),
                     Ok(Event::InitDone) => {
-                        before.drain(..).chain(known.state()).for_each(|object| seen(&object, &queues));
+                        before.drain(..).chain(cached.state()).for_each(|object| on_change(&object, &queues));
                     }
                     Ok(Event::InitApply(_)) => {}
                     Err(error) => {
-                        tracing::warn!(kind = %K::kind(&()), %error, "watch failed and is tried again")
+                        tracing::warn!(kind = %K::kind(&()), %error, "watch failed; retrying")
                     }
                 }
             }
@@ -215,13 +215,13 @@ impl Watches<'_> {
     }
 }
 
-/// The cluster that an object belongs to.
+/// Returns the cluster that an object belongs to.
 fn part_of(object: &impl ResourceExt) -> Option<ClusterKey> {
     let name = object.labels().get(CLUSTER_LABEL)?;
     Some(ClusterKey::new(object.namespace().unwrap_or_default(), name))
 }
 
-/// Takes away what nobody reads: it weighs more than the rest of a small resource.
+/// Removes metadata that the operator never reads. For a small resource, it is larger than the rest of the object.
 fn forget_the_unread<K: Resource<DynamicType = ()>>(object: &mut K) {
     let metadata = object.meta_mut();
     metadata.managed_fields = None;
@@ -251,9 +251,9 @@ impl Caches {
         let newer =
             async { futures::try_join!(ready(&self.users), ready(&self.secrets), ready(&self.certificates)) };
         match tokio::time::timeout(NEWER_KINDS_PATIENCE, newer).await {
-            Ok(seen) => drop(seen?),
+            Ok(result) => drop(result?),
             Err(_) => {
-                tracing::warn!("KafkaUsers or Secrets cannot be watched: the rest goes on without them")
+                tracing::warn!("cannot watch KafkaUsers or Secrets; continuing without them")
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The command line: every flag of `run` has an environment variable, which the chart sets.
+//! Command line options. Every flag of `run` has an environment variable, which the Helm chart sets.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,24 +20,24 @@ pub(crate) enum Command {
     Run(Box<RunOptions>),
     /// Print the custom resource definitions.
     Crds {
-        /// Write them into this folder, one file each, instead.
-        #[arg(long, value_name = "FOLDER")]
+        /// Write them to this directory instead, one file per definition.
+        #[arg(long, value_name = "DIR")]
         write: Option<PathBuf>,
     },
-    /// Fail, and say which, when topics exist whose deletion only a running operator can finish.
+    /// Fail if there are topics whose deletion needs a running operator, and list them.
     UninstallCheck(Scope),
 }
 
-/// Which namespaces are served.
+/// The namespaces that the operator watches.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Scope {
-    /// Namespaces to serve, separated by commas; all when empty.
+    /// Comma-separated namespaces to watch. Empty means all namespaces.
     #[arg(long, env = "MILENA_WATCH_NAMESPACES", value_delimiter = ',', default_value = "")]
     watch_namespaces: Vec<String>,
 }
 
 impl Scope {
-    /// The namespaces; empty stands for all.
+    /// Returns the namespaces to watch. An empty list means all namespaces.
     pub(crate) fn namespaces(&self) -> Vec<String> {
         self.watch_namespaces
             .iter()
@@ -51,35 +51,36 @@ impl Scope {
 pub(crate) struct RunOptions {
     #[command(flatten)]
     pub(crate) scope: Scope,
-    /// The operator's own namespace, where its Lease is.
+    /// The operator's namespace, which contains its Lease.
     #[arg(long, env = "MILENA_NAMESPACE", default_value = "default")]
     pub(crate) namespace: String,
-    /// Name of the Lease; of the operators that share one, one works at a time.
+    /// Name of the leader election Lease. Of the operators that share a Lease, only one is active.
     #[arg(long, env = "MILENA_LEASE", default_value = "milena-operator")]
     pub(crate) lease: String,
-    /// The operator's own Deployment: once it shall have no pods, the operator lets go of what only it could delete.
+    /// The operator's Deployment. When it is to have no more pods, the operator removes its finalizers, which would block
+    /// deletions.
     #[arg(long, env = "MILENA_DEPLOYMENT")]
     pub(crate) deployment: Option<String>,
-    /// Who holds the Lease: the pod's name.
+    /// Holder identity for the Lease: the name of the pod.
     #[arg(long, env = "POD_NAME", default_value = "milena-operator")]
     pub(crate) identity: String,
-    /// Image of the brokers of clusters that name none.
+    /// Broker image for clusters that do not specify one.
     #[arg(long, env = "MILENA_BROKER_IMAGE", default_value = "localhost/milena-broker:dev")]
     pub(crate) broker_image: String,
-    /// Where /metrics, /livez and /readyz are served.
+    /// Listen address for /metrics, /livez and /readyz.
     #[arg(long, env = "MILENA_HTTP_LISTEN", default_value = "[::]:8080")]
     pub(crate) http_listen: SocketAddr,
-    /// Reach every broker at this host:port, where no cluster DNS leads to the pods.
+    /// Connect to every broker at this host:port. Use it when cluster DNS cannot resolve the pods.
     #[arg(long, env = "MILENA_BROKER_ADDRESS_OVERRIDE")]
     pub(crate) broker_address_override: Option<String>,
-    /// Whether pods are labelled with the zone of their node; by default where Kubernetes is older than 1.35, which does it
+    /// Whether to label pods with the zone of their node. The default is true before Kubernetes 1.35, which adds the label
     /// itself.
     #[arg(long, env = "MILENA_COPY_ZONES")]
     pub(crate) copy_zones: Option<bool>,
-    /// Seconds between two looks at the topics of a cluster for changes made in Kafka itself.
+    /// Seconds between checks of a cluster's topics for changes made directly in Kafka.
     #[arg(long, env = "MILENA_DRIFT_INTERVAL", default_value = "30", value_parser = seconds)]
     pub(crate) drift_interval: Duration,
-    /// Seconds for which a Lease holds without being renewed.
+    /// Seconds for which the Lease stays valid without renewal.
     #[arg(long, env = "MILENA_LEASE_DURATION", default_value = "15", value_parser = seconds)]
     pub(crate) lease_duration: Duration,
     /// Format of the log.
@@ -99,5 +100,5 @@ fn seconds(text: &str) -> Result<Duration, String> {
     if limits.contains(&seconds) {
         return Ok(Duration::from_secs_f64(seconds));
     }
-    Err("between 0.1 and 86400 seconds".to_owned())
+    Err("must be between 0.1 and 86400 seconds".to_owned())
 }

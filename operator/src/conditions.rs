@@ -1,26 +1,26 @@
-//! Conditions of both resources: `Ready`, `Progressing`, `Degraded`, each with the generation that it speaks of.
+//! The status conditions `Ready`, `Progressing` and `Degraded`. Each records the resource generation that it refers to.
 //!
-//! `Ready` and the top-level `observedGeneration` are what kstatus and `kubectl wait` read. A refused spec is `Stalled`, too:
-//! kstatus, and Flux with it, then reports a failure at once and does not wait.
+//! kstatus and `kubectl wait` read `Ready` and the top-level `observedGeneration`. A rejected spec also sets `Stalled`, so that
+//! kstatus, and Flux through it, reports a failure immediately instead of waiting.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
-/// Conditions hold at most this much text.
+/// Maximum length of a condition's message.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// What one reconciliation concludes about a resource.
+/// The state of a resource after one reconcile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outlook {
-    /// Everything is as the spec asks.
+    /// The resource matches its spec.
     Ready { message: String },
-    /// Everything is as the spec asks, and that is less than something else asks.
+    /// The resource matches its spec, but is degraded for the given reason.
     ReadyBut { message: String, reason: &'static str, concern: String },
-    /// On the way there by itself.
+    /// The resource is converging to its spec and needs no user action.
     Progressing { reason: &'static str, message: String },
-    /// Somebody has to change something first.
+    /// The spec was rejected. The user must change it, or an object that it refers to.
     Refused { reason: String, message: String },
-    /// Something that should work does not; it is tried again.
+    /// An operation failed and will be retried.
     Failing { reason: String, message: String },
 }
 
@@ -45,7 +45,7 @@ impl Outlook {
         matches!(self, Self::Failing { .. } | Self::Refused { .. })
     }
 
-    /// The three conditions, keeping the transition time of each whose status stays.
+    /// Builds the conditions. A condition whose status is unchanged keeps its transition time.
     pub(crate) fn conditions(
         &self,
         before: &[Condition],
@@ -58,13 +58,13 @@ impl Outlook {
         match self {
             Self::Ready { message } => vec![
                 make("Ready", true, "Ready", message),
-                make("Progressing", false, "Settled", "the spec is realised"),
+                make("Progressing", false, "Settled", "the resource matches its spec"),
                 make("Degraded", false, "AsExpected", ""),
             ],
-            Self::ReadyBut { message, reason, concern } => vec![
+            Self::ReadyBut { message, reason, concern: warning } => vec![
                 make("Ready", true, "Ready", message),
-                make("Progressing", false, "Settled", "the spec is realised"),
-                make("Degraded", true, reason, concern),
+                make("Progressing", false, "Settled", "the resource matches its spec"),
+                make("Degraded", true, reason, warning),
             ],
             Self::Progressing { reason, message } => vec![
                 make("Ready", false, reason, message),
@@ -73,20 +73,20 @@ impl Outlook {
             ],
             Self::Refused { reason, message } => vec![
                 make("Ready", false, reason, message),
-                make("Progressing", false, reason, "waits for a change of the spec or of what it refers to"),
+                make("Progressing", false, reason, "waiting for a change to the spec or to an object that it refers to"),
                 make("Degraded", true, reason, message),
                 make("Stalled", true, reason, message),
             ],
             Self::Failing { reason, message } => vec![
                 make("Ready", false, reason, message),
-                make("Progressing", true, reason, "is tried again"),
+                make("Progressing", true, reason, "retrying"),
                 make("Degraded", true, reason, message),
             ],
         }
     }
 }
 
-/// A condition, keeping the transition time while its status stays.
+/// Builds one condition. It keeps its previous transition time if its status is unchanged.
 pub(crate) fn one(
     before: &[Condition],
     kind: &str,
@@ -95,7 +95,7 @@ pub(crate) fn one(
     (generation, now): (Option<i64>, Timestamp),
 ) -> Condition {
     let status = if status { "True" } else { "False" };
-    let kept =
+    let transition_time =
         find(before, kind).filter(|old| old.status == status).map(|old| old.last_transition_time.clone());
     Condition {
         type_: kind.to_owned(),
@@ -103,19 +103,19 @@ pub(crate) fn one(
         reason: reason.to_owned(),
         message: clip(message),
         observed_generation: generation,
-        last_transition_time: kept.unwrap_or(Time(now)),
+        last_transition_time: transition_time.unwrap_or(Time(now)),
     }
 }
 
-/// The conditions of a paused resource: what was known, and that nothing is done.
+/// Returns the conditions of a paused resource: the previous ones, with `Progressing` set to `Paused` and without `Stalled`.
 pub(crate) fn paused(before: &[Condition], generation: Option<i64>, now: Timestamp) -> Vec<Condition> {
-    let message = "nothing is done while the annotation kafka.milena.dev/paused is true";
+    let message = "reconciliation is paused while the annotation kafka.milena.dev/paused is true";
     let mut conditions: Vec<_> = before
         .iter()
         .filter(|it| !["Progressing", "Stalled"].contains(&it.type_.as_str()))
         .cloned()
         .collect();
-    let kept = find(before, "Progressing")
+    let transition_time = find(before, "Progressing")
         .filter(|old| old.status == "False")
         .map(|old| old.last_transition_time.clone());
     let progressing = Condition {
@@ -124,7 +124,7 @@ pub(crate) fn paused(before: &[Condition], generation: Option<i64>, now: Timesta
         reason: "Paused".to_owned(),
         message: message.to_owned(),
         observed_generation: generation,
-        last_transition_time: kept.unwrap_or(Time(now)),
+        last_transition_time: transition_time.unwrap_or(Time(now)),
     };
     conditions.insert(conditions.len().min(1), progressing);
     conditions

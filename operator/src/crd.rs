@@ -1,7 +1,7 @@
-//! The custom resources of group `kafka.milena.dev/v1alpha1`, and the YAML that `crds/` holds.
+//! The custom resources of the API group `kafka.milena.dev/v1alpha1`, and the generator of the YAML files in `crds/`.
 //!
-//! The rules that the API server can check itself (immutable fields, growing partitions, names) are CEL rules here; all
-//! others are in the `validate` of each kind, and show up as conditions.
+//! Constraints that the API server can check (immutable fields, partition counts that only grow, names) are CEL rules here. All
+//! other checks are in the `validate` module of each kind, and their errors are reported as conditions.
 
 mod cluster;
 mod console;
@@ -32,16 +32,16 @@ use crate::names::ClusterKey;
 
 /// API group of the resources; also the prefix of our annotations, labels and finalizers.
 pub(crate) const GROUP: &str = "kafka.milena.dev";
-/// While this annotation is `true`, nothing is done about a resource.
+/// The operator does not reconcile a resource while this annotation is `true`.
 pub(crate) const PAUSED: &str = "kafka.milena.dev/paused";
-/// The plan of a cluster that may begin.
+/// Annotation with the id of the approved plan of a cluster.
 pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
-/// What one CRD may weigh as YAML: `kubectl apply` copies it into an annotation.
+/// Maximum size of one CRD as YAML, because `kubectl apply` copies it into an annotation.
 #[cfg(test)]
 const CRD_BYTES_MAX: usize = 65_000;
 
 impl KafkaCluster {
-    /// Brokers that there are or will be. Those that leave still have replicas.
+    /// Returns the larger of the desired and the current broker count. Brokers that are being removed may still have replicas.
     pub(crate) fn brokers(&self) -> i32 {
         let existing = self.status.as_ref().map_or(0, |status| status.brokers);
         self.spec.brokers.max(existing)
@@ -59,19 +59,19 @@ impl KafkaTopic {
         self.spec.topic_name.clone().unwrap_or_else(|| self.name_any())
     }
 
-    /// The cluster that it names.
+    /// Returns the cluster that this topic refers to.
     pub(crate) fn cluster(&self) -> ClusterKey {
         self.spec.cluster_ref.key(self.namespace())
     }
 }
 
 impl KafkaUser {
-    /// The cluster that it names.
+    /// Returns the cluster that this user refers to.
     pub(crate) fn cluster(&self) -> ClusterKey {
         self.spec.cluster_ref.key(self.namespace())
     }
 
-    /// Whether this Secret of its namespace is its own, or has its password.
+    /// Returns true if the Secret `name` in the user's namespace is the user's own Secret or holds its password.
     pub(crate) fn follows_secret(&self, name: &str) -> bool {
         let password = self.spec.authentication.as_ref().and_then(|it| it.password.as_ref());
         self.metadata.name.as_deref() == Some(name)
@@ -79,7 +79,7 @@ impl KafkaUser {
     }
 }
 
-/// The definitions with the file names they have under `crds/`.
+/// Returns the CRDs with their file names in `crds/`.
 pub(crate) fn definitions() -> [(&'static str, CustomResourceDefinition); 3] {
     [
         ("kafkaclusters.yaml", KafkaCluster::crd()),
@@ -88,7 +88,7 @@ pub(crate) fn definitions() -> [(&'static str, CustomResourceDefinition); 3] {
     ]
 }
 
-/// The text of one file under `crds/`.
+/// Renders a CRD as the contents of its file in `crds/`.
 pub(crate) fn yaml(definition: &CustomResourceDefinition) -> anyhow::Result<String> {
     let mut value = serde_json::to_value(definition)?;
     schema::tidy(&mut value);

@@ -1,7 +1,7 @@
-//! The finalizers of resources that leave something in Kafka, which goes with them.
+//! Finalizers for resources whose state in Kafka must be deleted with them.
 //!
-//! A resource has its finalizer from before anything of it can be in Kafka until that is gone, and never while the cluster is
-//! gone or going, so that a namespace can always be deleted.
+//! The finalizer is added before anything is written to Kafka, and removed after that state is deleted. A resource never has the
+//! finalizer while its cluster is deleted or being deleted, so that a namespace can always be deleted.
 
 use std::fmt::Debug;
 
@@ -19,7 +19,7 @@ use crate::report::told;
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
 
-/// A resource that can leave something in Kafka.
+/// A resource that has state in Kafka and therefore needs a finalizer.
 pub(crate) trait Finalized:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned
 {
@@ -34,7 +34,7 @@ impl Finalized for KafkaUser {
     const FINALIZER: &'static str = "kafka.milena.dev/user";
 }
 
-/// Why the finalizers of a resource could not be changed.
+/// An error while updating the finalizers of a resource.
 #[derive(Debug, Error)]
 #[error("change the finalizers of {name}: {}", told(source))]
 pub(crate) struct FinalizerError {
@@ -46,23 +46,23 @@ pub(crate) fn is_set<K: Finalized>(resource: &K) -> bool {
     resource.finalizers().iter().any(|finalizer| finalizer == K::FINALIZER)
 }
 
-/// Adds or takes away the finalizer where it is not as `wanted`. False when a newer version of the resource is on its
-/// way here, and its pass with it.
+/// Adds the finalizer if `desired` is true, and removes it otherwise. Returns false if the cached resource is stale; the newer
+/// version then triggers another reconcile.
 pub(crate) async fn set<K: Finalized>(
     operator: &Operator,
     resource: &K,
-    wanted: bool,
+    desired: bool,
 ) -> Result<bool, FinalizerError> {
-    if is_set(resource) == wanted {
+    if is_set(resource) == desired {
         return Ok(true);
     }
     let mut finalizers: Vec<_> =
         resource.finalizers().iter().filter(|name| *name != K::FINALIZER).cloned().collect();
-    if wanted {
+    if desired {
         finalizers.push(K::FINALIZER.to_owned());
     }
     let name = resource.name_any();
-    // The version makes the API server refuse to overwrite finalizers that others changed meanwhile.
+    // With the resource version, the API server rejects the patch if the finalizers were changed concurrently.
     let version = resource.resource_version();
     let patch =
         json!({"metadata": {"resourceVersion": version, "uid": resource.uid(), "finalizers": finalizers}});

@@ -1,7 +1,7 @@
-//! `/metrics`, `/livez` and `/readyz`.
+//! The operator's HTTP endpoints: `/metrics`, `/livez` and `/readyz`.
 //!
-//! Ready is who does the work and has seen everything, or who stands by and reaches the API server: an update of the
-//! Deployment must not wait for a Lease that the old pod holds.
+//! The leader is ready once its caches are filled. A standby is ready if it can reach the API server, because a Deployment update
+//! must not wait for the Lease that the old pod holds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 
-/// Set by who knows; read by `/readyz`.
+/// The readiness flag that `/readyz` reports.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Readiness(Arc<AtomicBool>);
 
@@ -32,7 +32,7 @@ impl Readiness {
     }
 }
 
-/// Serves the pages until `stop`.
+/// Serves the endpoints until `stop` is cancelled.
 pub(crate) async fn serve(
     socket: TcpListener,
     metrics: Metrics,
@@ -49,6 +49,6 @@ pub(crate) async fn serve(
     let served =
         axum::serve(socket, pages).with_graceful_shutdown(async move { stop.cancelled().await }).await;
     if let Err(error) = served {
-        tracing::error!(%error, "the pages stopped");
+        tracing::error!(%error, "HTTP server failed");
     }
 }

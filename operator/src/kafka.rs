@@ -1,5 +1,5 @@
-//! One connection for each cluster, dialled when it is first needed. Where the nodes speak TLS, the operator does, too, and logs in
-//! as a super user by a certificate that it makes for itself.
+//! Keeps one admin client per cluster, which connects on first use. If the nodes use TLS, the operator does too, and
+//! authenticates as a super user with a certificate that it issues to itself.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,14 +18,14 @@ use crate::names::{ClusterKey, MANAGER};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
-/// For how long the operator's certificate is valid, and when it takes another one.
+/// Validity of the operator's certificate. A new one is issued after `RENEW_AFTER`.
 const VALID_DAYS: u32 = 30;
 const USED_MAX: SignedDuration = SignedDuration::from_hours(24 * 20);
 
-/// The clients of the clusters that have topics or several nodes.
+/// The admin clients of the clusters that have topics or several nodes.
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// Stands in for the address of every broker where no DNS leads to pods.
+    /// Replaces every broker's address, for environments where DNS cannot resolve pods.
     address_override: Option<String>,
     sessions: Mutex<HashMap<ClusterKey, Session>>,
 }
@@ -33,13 +33,14 @@ pub(crate) struct Sessions {
 #[derive(Debug)]
 struct Session {
     admin: Arc<Admin>,
-    /// The version of the authority that signed the operator's certificate, and until when that is used. None for plain text.
+    /// The resource version of the CA Secret that signed the operator's certificate, and the time to renew that certificate.
+    /// `None` for plaintext.
     certified: Option<(Option<String>, Timestamp)>,
 }
 
 impl Session {
-    fn fits(&self, authority: Option<&Secret>) -> bool {
-        match (&self.certified, authority) {
+    fn fits(&self, ca: Option<&Secret>) -> bool {
+        match (&self.certified, ca) {
             (None, None) => true,
             (Some((version, until)), Some(secret)) => {
                 *version == secret.resource_version() && Timestamp::now() < *until
@@ -54,37 +55,37 @@ impl Sessions {
         Self { address_override, sessions: Mutex::default() }
     }
 
-    /// Whether brokers are reached without a look at their pods.
+    /// Returns true if a fixed address is used instead of the addresses of the pods.
     pub(crate) fn is_overridden(&self) -> bool {
         self.address_override.is_some()
     }
 
-    /// The client of a cluster whose brokers are at `addresses` now. `authority` is the Secret of its authority where the nodes
-    /// speak TLS.
+    /// Returns the admin client of a cluster whose brokers are currently at `addresses`. `ca` is the cluster's CA Secret if the
+    /// nodes use TLS.
     pub(crate) fn admin(
         &self,
         key: &ClusterKey,
         addresses: Vec<String>,
-        authority: Option<&Secret>,
+        ca: Option<&Secret>,
     ) -> Arc<Admin> {
         let addresses = self.address_override.clone().map_or(addresses, |address| vec![address]);
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        let session = match sessions.remove(key).filter(|session| session.fits(authority)) {
+        let session = match sessions.remove(key).filter(|session| session.fits(ca)) {
             Some(session) => session,
-            None => self.connect(key, authority),
+            None => self.connect(key, ca),
         };
         session.admin.set_bootstrap(addresses);
         sessions.entry(key.clone()).insert_entry(session).get().admin.clone()
     }
 
-    /// Closes the connection to a cluster that is gone, or that nobody asks anything.
+    /// Closes the connection to a cluster that is deleted or no longer used.
     pub(crate) fn close(&self, key: &ClusterKey) {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
     }
 
-    fn connect(&self, key: &ClusterKey, authority: Option<&Secret>) -> Session {
-        let security = authority.map(certified).transpose().unwrap_or_else(|error| {
-            tracing::warn!(cluster = %key, error, "the operator has no certificate");
+    fn connect(&self, key: &ClusterKey, ca: Option<&Secret>) -> Session {
+        let security = ca.map(certified).transpose().unwrap_or_else(|error| {
+            tracing::warn!(cluster = %key, error, "cannot issue the operator's client certificate");
             None
         });
         let options = Options {
@@ -96,23 +97,23 @@ impl Sessions {
         };
         let admin = Admin::new([], options).with_address_override(self.address_override.clone());
         let until = Timestamp::now().saturating_add(USED_MAX).unwrap_or(Timestamp::MAX);
-        let certified = authority.map(|secret| (secret.resource_version(), until));
-        Session { admin: Arc::new(admin), certified }
+        let certificate = ca.map(|secret| (secret.resource_version(), until));
+        Session { admin: Arc::new(admin), certified: certificate }
     }
 }
 
-/// TLS with a certificate of the operator.
+/// Issues a certificate for the operator and returns the TLS settings that use it.
 fn certified(secret: &Secret) -> Result<Security, String> {
     let files = files(secret);
     let file = |name: &str| files.get(name).map(String::as_str).unwrap_or_default();
     let issued = Authority::from_pem(file(plan::AUTHORITY), file(plan::AUTHORITY_KEY))
-        .and_then(|authority| authority.issue_to_node(MANAGER, &[], Timestamp::now(), VALID_DAYS))
+        .and_then(|ca| ca.issue_to_node(MANAGER, &[], Timestamp::now(), VALID_DAYS))
         .map_err(|error| error.to_string())?;
     let keys = [
         ("ssl.keystore.key", issued.key),
         ("ssl.keystore.certificate.chain", issued.certificate),
         ("ssl.truststore.certificates", plan::trusted(&files)),
-        // Brokers are dialled by the addresses of their pods. Only nodes have certificates for servers.
+        // The operator connects to pod IPs, so host names cannot be verified. Only nodes have server certificates.
         ("ssl.endpoint.identification.algorithm", String::new()),
     ];
     let settings = TlsSettings::read(&|key| Some(keys.iter().find(|(name, _)| *name == key)?.1.clone()));

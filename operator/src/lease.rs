@@ -1,9 +1,14 @@
-//! Leader election on a Lease, by the rules of Kubernetes' own clients.
+//! Leader election with a Lease, following the algorithm of Kubernetes' own clients.
 //!
-//! Transitions: waiting -> holding, when the Lease is new, released, ours, or was not renewed for its duration as seen by
-//! *our* clock (clocks of others are not trusted); holding -> holding, at each renewal; holding -> lost, when somebody
-//! else has it or when no renewal succeeded for two thirds of the duration; holding -> released, at an orderly stop.
-//! Who loses the Lease ends the process: nothing of what it was doing may go on.
+//! State transitions:
+//!
+//! - waiting -> holding: the Lease is new, released, already held by this process, or was not renewed for its duration. Expiry is
+//!   measured with the local clock, because other clocks are not trusted.
+//! - holding -> holding: each renewal.
+//! - holding -> lost: another process holds the Lease, or no renewal succeeded for two thirds of the duration.
+//! - holding -> released: clean shutdown.
+//!
+//! A process that loses the Lease exits, so that none of its work continues.
 
 use std::time::Duration;
 
@@ -18,10 +23,10 @@ use crate::names::MANAGER;
 use crate::report::told;
 
 const CONFLICT: u16 = 409;
-/// How long one look at the Lease may take before somebody leads.
+/// Timeout of one attempt to acquire the Lease.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who wants to lead, and for how long a word holds.
+/// A process that competes for the Lease.
 pub(crate) struct Candidate {
     leases: Api<Lease>,
     name: String,
@@ -29,14 +34,14 @@ pub(crate) struct Candidate {
     duration: Duration,
 }
 
-/// What was last seen of somebody else's Lease, and since when it has not changed.
+/// The last observed version of another holder's Lease, and the time since which it is unchanged.
 struct Sighting {
     version: Option<String>,
     since: Instant,
 }
 
 impl Candidate {
-    /// `name` is the Lease's in `namespace`.
+    /// Creates a candidate for the Lease `name` in `namespace`.
     pub(crate) fn new(
         client: Client,
         (namespace, name): (&str, &str),
@@ -47,38 +52,40 @@ impl Candidate {
         Self { leases: Api::namespaced(client, namespace), name, identity, duration }
     }
 
-    /// Waits until the Lease is ours. `reached` is told after each attempt whether the API server answered.
+    /// Waits until this process holds the Lease. After an attempt that does not acquire it, calls `reached` with whether the API
+    /// server responded.
     pub(crate) async fn acquire(&self, reached: impl Fn(bool)) -> Lease {
-        let mut seen = Sighting { version: None, since: Instant::now() };
+        let mut observed = Sighting { version: None, since: Instant::now() };
         loop {
-            match timeout(ATTEMPT_TIMEOUT, self.attempt(&mut seen)).await {
+            match timeout(ATTEMPT_TIMEOUT, self.attempt(&mut observed)).await {
                 Ok(Ok(Some(lease))) => return lease,
                 Ok(Ok(None)) => reached(true),
                 Ok(Err(error)) => {
                     reached(false);
-                    tracing::warn!(error = told(&error), "the Lease could not be read or taken");
+                    tracing::warn!(error = told(&error), "cannot read or acquire the Lease");
                 }
                 Err(_) => {
                     reached(false);
-                    tracing::warn!("no answer about the Lease");
+                    tracing::warn!("timed out acquiring the Lease");
                 }
             }
             sleep(self.duration / 6).await;
         }
     }
 
-    /// Renews until the Lease is lost. Whatever the API server does, this ends before the Lease runs out for others.
+    /// Renews the Lease until it is lost. Even if the API server hangs, this returns before other candidates see the Lease as
+    /// expired.
     pub(crate) async fn hold(&self, mut lease: Lease) {
         loop {
             match timeout(self.duration * 2 / 3, self.renew(lease)).await {
                 Ok(Some(renewed)) => lease = renewed,
-                Ok(None) => return tracing::error!("somebody else took the Lease"),
+                Ok(None) => return tracing::error!("another process acquired the Lease"),
                 Err(_) => return tracing::error!("the Lease could not be renewed in time"),
             }
         }
     }
 
-    /// Renews once, trying until it succeeds; `None` when somebody else has the Lease.
+    /// Renews the Lease once, retrying until it succeeds. Returns `None` if another process holds it.
     async fn renew(&self, mut lease: Lease) -> Option<Lease> {
         sleep(self.duration / 3).await;
         loop {
@@ -95,7 +102,7 @@ impl Candidate {
         }
     }
 
-    /// Lets the next one take over at once.
+    /// Releases the Lease, so that another candidate can acquire it immediately.
     pub(crate) async fn release(&self) {
         let Ok(Some(mut lease)) = self.leases.get_opt(&self.name).await else { return };
         if !self.is_ours(&lease) {
@@ -109,17 +116,17 @@ impl Candidate {
         }
     }
 
-    async fn attempt(&self, seen: &mut Sighting) -> kube::Result<Option<Lease>> {
+    async fn attempt(&self, observed: &mut Sighting) -> kube::Result<Option<Lease>> {
         let Some(lease) = self.leases.get_opt(&self.name).await? else {
             return self.create().await;
         };
-        if seen.version != lease.metadata.resource_version {
-            *seen = Sighting { version: lease.metadata.resource_version.clone(), since: Instant::now() };
+        if observed.version != lease.metadata.resource_version {
+            *observed = Sighting { version: lease.metadata.resource_version.clone(), since: Instant::now() };
         }
         let spec = lease.spec.as_ref();
         let is_free = spec.and_then(|spec| spec.holder_identity.as_deref()).is_none_or(str::is_empty);
         let seconds = spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
-        let is_expired = seen.since.elapsed() > Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+        let is_expired = observed.since.elapsed() > Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         if is_free || is_expired || self.is_ours(&lease) {
             return self.take(lease).await;
         }
@@ -133,7 +140,7 @@ impl Candidate {
         or_none(self.leases.create(&params(), &lease).await)
     }
 
-    /// Writes ourselves into `lease`; `None` when somebody changed it meanwhile.
+    /// Writes this process into `lease` as the holder. Returns `None` if the Lease was changed concurrently.
     async fn take(&self, mut lease: Lease) -> kube::Result<Option<Lease>> {
         lease.spec = Some(self.claim(lease.spec.as_ref()));
         or_none(self.leases.replace(&self.name, &params(), &lease).await)
@@ -145,7 +152,7 @@ impl Candidate {
         let transitions = before.and_then(|spec| spec.lease_transitions).unwrap_or(0);
         LeaseSpec {
             holder_identity: Some(self.identity.clone()),
-            // Whole seconds, rounded up: who waits must not be quicker than who holds.
+            // Round up to whole seconds, so that other candidates never see the Lease expire earlier than its holder does.
             lease_duration_seconds: i32::try_from(self.duration.as_millis().div_ceil(1000)).ok(),
             acquire_time: same.and_then(|spec| spec.acquire_time.clone()).or_else(|| Some(now.clone())),
             renew_time: Some(now),

@@ -1,25 +1,25 @@
-//! The operator: turns `KafkaCluster`, `KafkaTopic` and `KafkaUser` resources into brokers, topics and users.
+//! The operator: reconciles `KafkaCluster`, `KafkaTopic` and `KafkaUser` resources into brokers, topics and users.
 //!
-//! What it may do in the namespaces that it serves; `charts/milena/templates/rbac.yaml` grants this and nothing else, and
-//! the tests run the operator with that very grant:
+//! The table lists its permissions in the watched namespaces. `charts/milena/templates/rbac.yaml` grants exactly these, and the
+//! tests run the operator with the same RBAC rules:
 //!
-//! | group | resources | verbs | for |
+//! | group | resources | verbs | purpose |
 //! |---|---|---|---|
 //! | kafka.milena.dev | kafkaclusters, kafkatopics, kafkausers | list, watch | |
 //! | kafka.milena.dev | kafkatopics, kafkausers | patch | the finalizer |
 //! | kafka.milena.dev | kafkaclusters/status, kafkatopics/status, kafkausers/status | patch | |
 //! | kafka.milena.dev | kafkaclusters/finalizers | update | owner references that block the owner's deletion |
-//! | apps, core, networking.k8s.io, policy | what a cluster consists of | get, list, watch, create, patch, delete | `get` before a name is taken for the first time; `delete` of what the spec no longer asks for |
-//! | core | pods | list, watch, patch | the zone, and changed addresses |
-//! | core | persistentvolumeclaims | list, watch, patch, delete | volumes that grow, of nodes that left, of another class |
+//! | apps, core, networking.k8s.io, policy | the objects of a cluster | get, list, watch, create, patch, delete | `get` checks the owner before the first apply; `delete` removes unused objects |
+//! | core | pods | list, watch, patch | setting the zone label, refreshing changed addresses |
+//! | core | persistentvolumeclaims | list, watch, patch, delete | expanding volumes, removing nodes, changing the storage class |
 //! | core | pods/eviction | create | |
-//! | core | secrets | get, list, watch, create, patch, delete | certificates, and what users log in with; `get` of those that listeners and users name |
+//! | core | secrets | get, list, watch, create, patch, delete | certificates and user credentials; `get` reads the Secrets that listeners and users refer to |
 //! | cert-manager.io | certificates | get, list, create, patch, delete | listeners with an `issuerRef` |
 //! | gateway.networking.k8s.io | tlsroutes, httproutes | get, list, create, patch, delete | listeners and consoles with a `gateway` |
-//! | events.k8s.io | events | list, create, patch | why Kubernetes creates no pods |
+//! | events.k8s.io | events | list, create, patch | `list` finds out why pods are not created |
 //!
-//! And in its own namespace: leases of coordination.k8s.io, create; the one of its release, get and update; its own Deployment, get.
-//! What a cluster owns goes with it, volumes by the StatefulSet's retention policy.
+//! In its own namespace, the operator may create Leases (coordination.k8s.io), get and update the Lease of its release, and get
+//! its Deployment. Objects that a cluster owns are deleted with it; PVCs follow the StatefulSet's retention policy.
 
 mod ca;
 mod cache;
@@ -53,7 +53,7 @@ use tracing_subscriber::EnvFilter;
 
 use cli::{Cli, Command, LogFormat};
 
-/// It gives memory back that a pass over many topics needed.
+/// jemalloc returns memory to the operating system after a reconcile of many topics.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -65,7 +65,7 @@ async fn main() -> anyhow::Result<()> {
             run::run(*options).await
         }
         Command::Crds { write: None } => print_crds(),
-        Command::Crds { write: Some(folder) } => write_crds(&folder),
+        Command::Crds { write: Some(dir) } => write_crds(&dir),
         Command::UninstallCheck(scope) => uninstall::check(&scope).await,
     }
 }
@@ -87,9 +87,9 @@ fn print_crds() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_crds(folder: &Path) -> anyhow::Result<()> {
+fn write_crds(dir: &Path) -> anyhow::Result<()> {
     for (name, definition) in crd::definitions() {
-        let path = folder.join(name);
+        let path = dir.join(name);
         std::fs::write(&path, crd::yaml(&definition)?)
             .with_context(|| format!("write {}", path.display()))?;
     }

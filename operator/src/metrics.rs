@@ -1,4 +1,4 @@
-//! What the operator counts, for `/metrics`.
+//! The operator's Prometheus metrics, served at `/metrics`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// Seconds: 1 ms to 16 s.
+/// Returns a histogram with buckets from 1 ms to 16 s, in seconds.
 fn pass_buckets() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 4.0, 8))
 }
@@ -33,22 +33,22 @@ impl Default for Metrics {
         let failures = Family::default();
         let seconds = Family::new_with_constructor(pass_buckets as fn() -> Histogram);
         let leader = Gauge::default();
-        registry.register("passes", "Passes over clusters and over the topics of a cluster", passes.clone());
-        registry.register("failures", "Passes that failed, by reason", failures.clone());
-        registry.register("pass_seconds", "Duration of passes", seconds.clone());
+        registry.register("passes", "Reconciles of clusters and of their topics", passes.clone());
+        registry.register("failures", "Failed reconciles, by reason", failures.clone());
+        registry.register("pass_seconds", "Duration of reconciles", seconds.clone());
         registry.register("leader", "1 while this process holds the Lease", leader.clone());
         Self { registry: Arc::new(Mutex::new(registry)), passes, failures, seconds, leader }
     }
 }
 
 impl Metrics {
-    pub(crate) fn passed(&self, kind: &'static str, took: Duration) {
+    pub(crate) fn passed(&self, kind: &'static str, duration: Duration) {
         let labels = vec![("kind", kind.to_owned())];
         self.passes.get_or_create(&labels).inc();
-        self.seconds.get_or_create(&labels).observe(took.as_secs_f64());
+        self.seconds.get_or_create(&labels).observe(duration.as_secs_f64());
     }
 
-    /// `reason` is the name of an error's variant, so the number of series is bounded.
+    /// Counts a failed reconcile. `reason` is the name of an error variant, so the number of series is bounded.
     pub(crate) fn failed(&self, kind: &'static str, reason: &str) {
         self.failures.get_or_create(&vec![("kind", kind.to_owned()), ("reason", reason.to_owned())]).inc();
     }

@@ -1,36 +1,36 @@
-//! What the objects of a cluster are called, how they are labelled, and how the pods are reached.
+//! Names, labels, ports and DNS names of a cluster's objects.
 //!
-//! None of it can change once clusters run: selectors, claims and the addresses that clients hold depend on it.
+//! None of these may change for a running cluster, because selectors, PVCs and client configurations depend on them.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Field manager of everything that is applied, and reporter of Events.
+/// The field manager for server-side apply, and the reporting controller of Events.
 pub(crate) const MANAGER: &str = "milena-operator";
-/// On every object of a cluster: the cluster's name.
+/// Label with the cluster's name, set on every object of a cluster.
 pub(crate) const CLUSTER_LABEL: &str = "kafka.milena.dev/cluster";
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub(crate) const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
-/// Argo CD takes every object that carries it for a part of the application of that name.
+/// Argo CD treats every object with this label as part of the application with that name.
 pub(crate) const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
-/// On a claim: the Kafka cluster id of the volume.
+/// PVC annotation with the Kafka cluster id of the volume.
 pub(crate) const CLUSTER_ID_ANNOTATION: &str = "kafka.milena.dev/cluster-id";
 
-/// Listener of the brokers among each other, and of the operator.
+/// Port of the inter-broker listener, which the operator also uses.
 pub(crate) const REPLICATION_PORT: i32 = 9091;
-/// Metrics and probes.
+/// Port for metrics and probes.
 pub(crate) const HTTP_PORT: i32 = 9644;
-/// Where brokers serve the console. Sidecars often have port 8080.
+/// Port of the console. It is not 8080, because sidecars often use that port.
 pub(crate) const CONSOLE_PORT: i32 = 9645;
 
-/// On a claim: how many controllers the metadata quorum began with, where it was more than one.
+/// PVC annotation with the number of controllers that the metadata quorum started with. Absent if that was one.
 pub(crate) const INITIAL_CONTROLLERS_ANNOTATION: &str = "kafka.milena.dev/initial-controllers";
-/// The zone of a node, and of a pod from Kubernetes 1.35 on.
+/// The zone label of a node. Since Kubernetes 1.35, pods have it too.
 pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// Node id of the first dedicated controller. Brokers count from 0.
+/// Node id of the first dedicated controller. Broker ids start at 0.
 pub(crate) const FIRST_CONTROLLER_ID: i32 = 1000;
 
-/// What the pods of a StatefulSet are. Brokers are controllers too, where no controllers are dedicated.
+/// The role of the pods of a StatefulSet. Without dedicated controllers, brokers also act as controllers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Role {
     Broker,
@@ -40,7 +40,7 @@ pub(crate) enum Role {
 impl Role {
     pub(crate) const ALL: [Self; 2] = [Self::Broker, Self::Controller];
 
-    /// The role of the node `id`.
+    /// Returns the role of the node `id`.
     pub(crate) fn of(id: i32) -> Self {
         if id < FIRST_CONTROLLER_ID { Self::Broker } else { Self::Controller }
     }
@@ -52,7 +52,7 @@ impl Role {
         }
     }
 
-    /// Node id of the first pod: the ordinal of a pod is its node id.
+    /// Returns the node id of the first pod. A pod's ordinal is its node id.
     pub(crate) fn first_id(self) -> i32 {
         match self {
             Self::Broker => 0,
@@ -61,7 +61,7 @@ impl Role {
     }
 }
 
-/// A cluster by namespace and name: the unit of work.
+/// The namespace and name of a cluster. It is the key of the work queues.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ClusterKey {
     pub(crate) namespace: String,
@@ -74,7 +74,7 @@ impl fmt::Display for ClusterKey {
     }
 }
 
-/// A volume in a pod, and the template of its claims. `volume` counts from 0.
+/// Returns the name of a pod volume and of its PVC template. `volume` starts at 0.
 pub(crate) fn volume_name(volume: i32) -> String {
     if volume == 0 { "data".to_owned() } else { format!("data-{volume}") }
 }
@@ -84,89 +84,89 @@ impl ClusterKey {
         Self { namespace: namespace.into(), name: name.into() }
     }
 
-    /// StatefulSet, ConfigMap, NetworkPolicy and PodDisruptionBudget of the pods of a role.
+    /// Returns the name of a role's StatefulSet, ConfigMap, NetworkPolicy and PodDisruptionBudget.
     pub(crate) fn pods(&self, role: Role) -> String {
         format!("{}-{}", self.name, role.as_str())
     }
 
-    /// What there is once for all brokers, and their ServiceAccount, which all pods of the cluster run as.
+    /// Returns the name of the objects that all brokers share, including the ServiceAccount of all pods of the cluster.
     pub(crate) fn brokers(&self) -> String {
         self.pods(Role::Broker)
     }
 
-    /// The headless Service of a role: addresses of pods whether they are ready or not.
+    /// Returns the name of a role's headless Service, which resolves both ready and unready pods.
     pub(crate) fn headless_service(&self, role: Role) -> String {
         format!("{}s", self.pods(role))
     }
 
-    /// The Service that clients begin with.
+    /// Returns the name of the bootstrap Service.
     pub(crate) fn bootstrap_service(&self) -> String {
         format!("{}-bootstrap", self.name)
     }
 
-    /// The Service and the route of the console.
+    /// Returns the name of the console's Service and route.
     pub(crate) fn console(&self) -> String {
         format!("{}-console", self.name)
     }
 
-    /// The pod of a node. `id` may be a reference to a variable.
+    /// Returns the name of a node's pod. `id` may be a reference to an environment variable.
     pub(crate) fn pod(&self, role: Role, id: impl fmt::Display) -> String {
         format!("{}-{id}", self.pods(role))
     }
 
-    /// A broker's pod, and the Service that leads clients to it.
+    /// Returns the name of a broker's pod and of its client Service.
     pub(crate) fn broker(&self, id: impl fmt::Display) -> String {
         self.pod(Role::Broker, id)
     }
 
-    /// The Service that leads to a node's controller listener.
+    /// Returns the name of the Service for a node's controller listener.
     pub(crate) fn quorum_service(&self, role: Role, id: impl fmt::Display) -> String {
         format!("{}-quorum", self.pod(role, id))
     }
 
-    /// The Service that leads clients outside Kubernetes to a listener of a broker.
+    /// Returns the name of the external Service for one listener of a broker.
     pub(crate) fn outer_service(&self, id: impl fmt::Display, listener: &str) -> String {
         format!("{}-{listener}", self.broker(id))
     }
 
-    /// The claim of one of a node's volumes.
+    /// Returns the PVC name of one volume of a node.
     pub(crate) fn claim(&self, volume: i32, role: Role, id: impl fmt::Display) -> String {
         format!("{}-{}", volume_name(volume), self.pod(role, id))
     }
 
-    /// What there is once for a listener of all brokers.
+    /// Returns the name of a listener's objects that all brokers share.
     pub(crate) fn listener(&self, listener: &str) -> String {
         format!("{}-{listener}", self.name)
     }
 
-    /// The Secret of the authority that signs certificates now: `ca.crt` and `ca.key`. Only the operator reads it.
+    /// Returns the name of the Secret with the signing CA (`ca.crt` and `ca.key`). Only the operator reads it.
     pub(crate) fn authority_secret(&self) -> String {
         format!("{}-ca", self.name)
     }
 
-    /// The Secret with what clients verify the brokers by: `ca.crt`.
+    /// Returns the name of the Secret whose `ca.crt` clients use to verify the brokers.
     pub(crate) fn trust_secret(&self) -> String {
         format!("{}-ca-cert", self.name)
     }
 
-    /// A pod as the operator reaches it. Where names are cached, this one leads nowhere for a while after a restart.
+    /// Returns the DNS name of a pod. Because of DNS caching, it resolves to the old address for a while after a restart.
     pub(crate) fn pod_host(&self, role: Role, id: impl fmt::Display) -> String {
         format!("{}.{}.{}.svc", self.pod(role, id), self.headless_service(role), self.namespace)
     }
 
-    /// A Service as clients in any namespace reach it.
+    /// Returns the DNS name of a Service, valid from any namespace.
     pub(crate) fn service_host(&self, service: &str) -> String {
         format!("{service}.{}.svc", self.namespace)
     }
 
-    /// What selects the pods of a role.
+    /// Returns the labels that select the pods of a role.
     pub(crate) fn selector(&self, role: Role) -> BTreeMap<String, String> {
         [(CLUSTER_LABEL, self.name.as_str()), (COMPONENT_LABEL, role.as_str())]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .into()
     }
 
-    /// What every object of the cluster carries; those that belong to no role carry the brokers'.
+    /// Returns the labels of a cluster's objects. Objects that belong to no role get the brokers' labels.
     pub(crate) fn labels(&self, role: Role) -> BTreeMap<String, String> {
         let mut labels = self.selector(role);
         labels.insert("app.kubernetes.io/name".to_owned(), "milena".to_owned());
@@ -175,7 +175,8 @@ impl ClusterKey {
         labels
     }
 
-    /// What a claim carries: it may outlive the cluster, and with [`INSTANCE_LABEL`] Argo CD would delete it.
+    /// Returns the labels of a PVC. They omit [`INSTANCE_LABEL`], because Argo CD would delete a PVC with that label after it
+    /// outlives its cluster.
     pub(crate) fn claim_labels(&self, role: Role) -> BTreeMap<String, String> {
         let mut labels = self.labels(role);
         labels.remove(INSTANCE_LABEL);

@@ -1,4 +1,4 @@
-//! What every pass shares: the client, the caches, the options.
+//! State shared by all reconcilers: the Kubernetes client, the caches and the options.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::kafka::Sessions;
 use crate::metrics::Metrics;
 use crate::names::{ClusterKey, REPLICATION_PORT, Role};
 
-/// Requests to the API server at a time, for each cluster.
+/// Maximum number of concurrent API server writes per cluster.
 const WRITES_AT_ONCE: usize = 16;
 
 pub(crate) struct Operator {
@@ -25,22 +25,22 @@ pub(crate) struct Operator {
     pub(crate) options: RunOptions,
     pub(crate) caches: Caches,
     pub(crate) queues: Arc<Queues>,
-    /// Whether pods get the zone of their node from here.
+    /// True if the operator copies the zone label from nodes to pods.
     pub(crate) copies_zones: bool,
     pub(crate) sessions: Sessions,
     pub(crate) normalised: Normalised,
-    /// Who Events are from.
+    /// The reporter named in published Events.
     pub(crate) reporter: Reporter,
     pub(crate) metrics: Metrics,
 }
 
 impl Operator {
-    /// The client of a cluster of `brokers` brokers. It dials the addresses of pods that are ready: names lead to former pods for as
-    /// long as the cluster's DNS caches them.
+    /// Returns the admin client of a cluster with `brokers` brokers. It connects to the IPs of ready pods, because cached DNS
+    /// names can still resolve to deleted pods.
     pub(crate) fn admin(&self, key: &ClusterKey, brokers: i32) -> Arc<Admin> {
         let pod = |id: i32| self.caches.pods.get(&key.namespace, &key.pod(Role::Broker, id));
-        let speaks_tls = (0..brokers).filter_map(pod).any(|pod| Encryption::of_pod(&pod).is_spoken());
-        let authority = || self.caches.certificates.get(&key.namespace, &key.authority_secret());
+        let uses_tls = (0..brokers).filter_map(pod).any(|pod| Encryption::of_pod(&pod).is_spoken());
+        let ca = || self.caches.certificates.get(&key.namespace, &key.authority_secret());
         let address = |id: i32| {
             let pod = pod(id).filter(|pod| is_ready(pod))?;
             let ip = pod.status.as_ref()?.pod_ip.clone()?;
@@ -55,10 +55,10 @@ impl Operator {
             let name = |id| format!("{}:{REPLICATION_PORT}", key.pod_host(Role::Broker, id));
             addresses.extend((0..brokers).map(name));
         }
-        self.sessions.admin(key, addresses, speaks_tls.then(authority).flatten().as_deref())
+        self.sessions.admin(key, addresses, uses_tls.then(ca).flatten().as_deref())
     }
 
-    /// Closes the connection to a cluster that neither topics nor users name.
+    /// Closes the connection to a cluster that no topic or user refers to.
     pub(crate) fn close_unused(&self, key: &ClusterKey) {
         let has_topics = !self.caches.topics.filter(|topic| topic.cluster() == *key).is_empty();
         if !has_topics && self.caches.users.filter(|user| user.cluster() == *key).is_empty() {
@@ -67,17 +67,17 @@ impl Operator {
     }
 }
 
-/// Whether somebody asked to leave this resource alone.
+/// Returns true if the resource has the paused annotation.
 pub(crate) fn is_paused(resource: &impl Resource) -> bool {
     resource.annotations().get(PAUSED).is_some_and(|value| value == "true")
 }
 
-/// Drives all of them to their end, some at a time.
+/// Runs the futures with limited concurrency and yields their results.
 pub(crate) fn side_by_side<F: Future>(writes: Vec<F>) -> impl Stream<Item = F::Output> {
     stream::iter(writes).buffer_unordered(WRITES_AT_ONCE)
 }
 
-/// The same, and yields the first error, so that one resource cannot hold up the others.
+/// Runs all futures to completion and returns the first error, so that one failing resource does not block the others.
 pub(crate) async fn all<E, F: Future<Output = Result<(), E>>>(writes: Vec<F>) -> Result<(), E> {
     side_by_side(writes).fold(Ok(()), |first: Result<(), E>, next| async { first.and(next) }).await
 }

@@ -1,10 +1,10 @@
-//! Sizes as Kubernetes writes them: `100Gi`, `1.5T`, `2e9`.
+//! Parses and formats Kubernetes quantities such as `100Gi`, `1.5T` and `2e9`.
 
-/// Suffixes and the power of 1000 or 1024 that each stands for.
+/// Unit suffixes. The index of each is its power of 1000 (`DECIMAL`) or 1024 (`BINARY`).
 const DECIMAL: [&str; 7] = ["", "k", "M", "G", "T", "P", "E"];
 const BINARY: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
-/// The number of bytes; `None` where `text` is no size.
+/// Parses a quantity as a number of bytes. Returns `None` if `text` is not a valid quantity.
 pub(crate) fn bytes(text: &str) -> Option<f64> {
     // `2E` is two exabytes, `2E9` two billion bytes.
     if let Ok(plain) = text.parse::<f64>() {
@@ -21,7 +21,7 @@ pub(crate) fn bytes(text: &str) -> Option<f64> {
     Some(number.parse::<f64>().ok()? * factor)
 }
 
-/// A number of bytes for people: `3.4 GiB`.
+/// Formats a number of bytes for display, such as `3.4 GiB`.
 pub(crate) fn shown(bytes: u64) -> String {
     let power = (0..BINARY.len() - 1).rev().find(|power| bytes >> (10 * power) > 0).unwrap_or(0);
     let value = bytes as f64 / 1024f64.powi(i32::try_from(power).unwrap_or(0));

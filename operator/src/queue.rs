@@ -1,7 +1,7 @@
-//! Work to do, by cluster: each key waits at most once and is worked on by one worker at a time.
+//! A work queue keyed by cluster. Each key is queued at most once and is processed by one worker at a time.
 //!
-//! Events that arrive while a key is being worked on make it due again afterwards. The size is bounded by the number of
-//! clusters that resources name.
+//! An event that arrives while its key is being processed queues the key again. The queue's size is bounded by the number of
+//! clusters that resources refer to.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,21 +14,21 @@ use crate::names::ClusterKey;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// How long a queue without work sleeps before it looks again.
+/// How long an empty queue sleeps before it checks again.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// When a key is worked on again without an event.
+/// When to reconcile a key again if no event arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Again {
-    /// Only an event brings it back.
+    /// Only an event queues the key again.
     Never,
     After(Duration),
-    /// It failed: later and later until it succeeds.
+    /// The reconcile failed. Retry with exponential backoff until it succeeds.
     Backoff,
 }
 
 impl Again {
-    /// No later than in `delay`.
+    /// Limits the requeue delay to at most `delay`. A backoff is not changed.
     pub(crate) fn within(self, delay: Duration) -> Self {
         match self {
             Self::Never => Self::After(delay),
@@ -58,7 +58,7 @@ impl Queue {
         self.changed.notify_waiters();
     }
 
-    /// Waits for a key that is due and that nobody works on. Every `next` wants its `done`.
+    /// Waits for a key that is due and is not being processed. The caller must call `done` for each returned key.
     pub(crate) async fn next(&self) -> ClusterKey {
         loop {
             let changed = self.changed.notified();
@@ -75,8 +75,8 @@ impl Queue {
         }
     }
 
-    pub(crate) fn done(&self, key: &ClusterKey, again: Again) {
-        self.state().finish(key, again, Instant::now());
+    pub(crate) fn done(&self, key: &ClusterKey, requeue: Again) {
+        self.state().finish(key, requeue, Instant::now());
         self.changed.notify_waiters();
     }
 
@@ -86,7 +86,7 @@ impl Queue {
 }
 
 impl State {
-    /// A due key, or when to look again.
+    /// Takes a due key, or returns the time at which to check again.
     fn take(&mut self, now: Instant) -> Result<ClusterKey, Instant> {
         let waiting = self.due.iter().filter(|(key, _)| !self.running.contains(*key));
         let Some((key, at)) = waiting.min_by_key(|(_, at)| **at).map(|(key, at)| (key.clone(), *at)) else {
@@ -100,9 +100,9 @@ impl State {
         Ok(key)
     }
 
-    fn finish(&mut self, key: &ClusterKey, again: Again, now: Instant) {
+    fn finish(&mut self, key: &ClusterKey, requeue: Again, now: Instant) {
         self.running.remove(key);
-        let delay = match again {
+        let delay = match requeue {
             Again::Never => None,
             Again::After(delay) => Some(delay),
             Again::Backoff => {
@@ -111,7 +111,7 @@ impl State {
                 Some(backoff(*failures))
             }
         };
-        if again != Again::Backoff {
+        if requeue != Again::Backoff {
             self.failures.remove(key);
         }
         if let Some(delay) = delay {
@@ -141,7 +141,7 @@ mod tests {
         let taken = queue.next().await;
         queue.push(key("a"));
         queue.push(key("a"));
-        assert!(queue.state().take(Instant::now()).is_err(), "nobody else works on it meanwhile");
+        assert!(queue.state().take(Instant::now()).is_err(), "a running key is not given to a second worker");
         queue.done(&taken, Again::Never);
         assert_eq!(queue.next().await, key("a"));
         queue.done(&taken, Again::Never);

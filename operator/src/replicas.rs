@@ -1,8 +1,9 @@
-//! Which brokers get replicas and which give some away: views of partitions -> assignments. Pure.
+//! Computes replica assignments for changing replication factors and for rebalancing. This module does no I/O.
 //!
-//! A new replica goes to the rack that the partition uses least, there to the broker with the fewest replicas. A replica
-//! that goes is one that is out of sync, else one that shares its rack, else one of the broker with the most. The first
-//! replica, which leads where it can, stays as long as it is in sync. No move makes a partition use fewer racks.
+//! A new replica goes to the rack that the partition uses least, and within that rack to the broker with the fewest replicas.
+//! When a replica must be removed, the order of preference is: one that is out of sync, one that shares its rack, one on the
+//! broker with the most replicas. The first replica, which is the preferred leader, is kept as long as it is in sync. A move
+//! never reduces the number of racks that a partition uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +12,15 @@ use milena_protocol::{ByteString, NodeId};
 
 use crate::cluster::observe::kafka::{BrokerView, PartitionView};
 
-/// The replicas that partitions shall have, the preferred leader first.
+/// The desired replicas of each partition, the preferred leader first.
 pub(crate) type Assignments = BTreeMap<TopicPartition, Vec<NodeId>>;
 
-/// Partitions that the operator has moving at a time.
+/// Maximum number of partitions that the operator reassigns at a time.
 pub(crate) const MOVING_MAX: usize = 100;
-/// Brokers whose numbers of replicas differ by less than this part of the mean are even enough.
+/// Brokers count as balanced if their replica counts differ by at most the mean divided by this number.
 const TOLERANCE_PARTS: usize = 10;
 
-/// How replicas lie on the brokers that may get some.
+/// The distribution of replicas across the brokers that can receive them.
 #[derive(Debug, Clone)]
 pub(crate) struct Spread {
     registered: usize,
@@ -29,7 +30,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// Counts where `partitions` will lie once everything has moved.
+    /// Counts the replicas of `partitions` as they will be after all running reassignments.
     pub(crate) fn new<'a>(
         brokers: &BTreeMap<NodeId, BrokerView>,
         partitions: impl IntoIterator<Item = &'a PartitionView>,
@@ -44,12 +45,13 @@ impl Spread {
         spread
     }
 
-    /// How many brokers take part.
+    /// Returns the number of unfenced brokers.
     pub(crate) fn active(&self) -> usize {
         self.racks.len()
     }
 
-    /// How many brokers Kafka gives replicas of new topics to: those that are away too, as long as another one can lead.
+    /// Returns the number of brokers to which Kafka assigns replicas of new topics. This includes fenced brokers, as long as one
+    /// unfenced broker can be the leader.
     pub(crate) fn open_to_new(&self) -> usize {
         if self.racks.is_empty() { 0 } else { self.registered }
     }
@@ -68,7 +70,7 @@ impl Spread {
         self.replicas.get(&node).copied().unwrap_or(0)
     }
 
-    /// How many of `replicas` are in the rack of `node`.
+    /// Returns how many of `replicas` are in the rack of `node`.
     fn rack_uses(&self, node: NodeId, replicas: &[NodeId]) -> usize {
         let rack = self.racks.get(&node);
         replicas.iter().filter(|other| self.racks.get(other) == rack).count()
@@ -78,20 +80,20 @@ impl Spread {
         replicas.iter().map(|node| self.racks.get(node)).collect::<BTreeSet<_>>().len()
     }
 
-    /// The replicas that `partition` shall have to have `wanted` of them; `None` where there are not as many brokers.
-    pub(crate) fn resize(&mut self, partition: &PartitionView, wanted: usize) -> Option<Vec<NodeId>> {
+    /// Returns an assignment with `desired` replicas for `partition`, or `None` if there are too few brokers.
+    pub(crate) fn resize(&mut self, partition: &PartitionView, desired: usize) -> Option<Vec<NodeId>> {
         let before = partition.target();
         let mut replicas = before.clone();
-        while replicas.len() < wanted {
+        while replicas.len() < desired {
             let free = self.racks.keys().copied().filter(|node| !replicas.contains(node));
             replicas.push(free.min_by_key(|node| (self.rack_uses(*node, &replicas), self.load(*node)))?);
         }
-        while replicas.len() > wanted.max(1) {
-            let least_missed = replicas.iter().enumerate().max_by_key(|(at, node)| {
+        while replicas.len() > desired.max(1) {
+            let to_remove = replicas.iter().enumerate().max_by_key(|(at, node)| {
                 let lags = !partition.isr.contains(node);
                 (lags, *at > 0, self.rack_uses(**node, &replicas), self.load(**node), *at)
             });
-            let (at, _) = least_missed?;
+            let (at, _) = to_remove?;
             replicas.remove(at);
         }
         self.count(&before, -1);
@@ -99,7 +101,8 @@ impl Spread {
         Some(replicas)
     }
 
-    /// The broker with the most replicas and the one with the fewest, while they differ too much.
+    /// Returns the overloaded brokers, most loaded first, and the least loaded broker. Returns `None` if the brokers are
+    /// balanced.
     fn extremes(&self) -> Option<(Vec<NodeId>, NodeId)> {
         let (to, fewest) = self.replicas.iter().min_by_key(|(_, count)| **count)?;
         let mean = self.replicas.values().sum::<usize>() / self.replicas.len().max(1);
@@ -114,7 +117,7 @@ impl Spread {
         (!from.is_empty()).then_some((from, *to))
     }
 
-    /// `replicas` with `to` in the place of `from`, if that is a move that may be made.
+    /// Returns `replicas` with `from` replaced by `to`, or `None` if that move is not allowed.
     fn moved(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
         let at = replicas.iter().position(|node| *node == from)?;
         if replicas.contains(&to) {
@@ -126,8 +129,8 @@ impl Spread {
     }
 }
 
-/// What has to move so that all brokers have about as many replicas, of as many partitions as may move at a time. Those that
-/// move already stay as they are.
+/// Returns reassignments that balance the replicas across the brokers, for at most `MOVING_MAX` partitions. Partitions that are
+/// already moving are not changed.
 pub(crate) fn even_out(brokers: &BTreeMap<NodeId, BrokerView>, partitions: &[PartitionView]) -> Assignments {
     let mut spread = Spread::new(brokers, partitions);
     let mut targets: Vec<_> = partitions.iter().map(PartitionView::target).collect();
@@ -148,7 +151,7 @@ pub(crate) fn even_out(brokers: &BTreeMap<NodeId, BrokerView>, partitions: &[Par
     moves
 }
 
-/// A partition of which a replica may move from one broker to the other, one that `from` leads if `leads`.
+/// Picks a partition whose replica may move from `from` to `to`. If `leads` is true, it prefers a partition that `from` leads.
 fn pick(
     spread: &Spread,
     partitions: &[PartitionView],

@@ -1,4 +1,4 @@
-//! Status and Events: written when they differ from what the cached object says, and not otherwise.
+//! Writes the status and publishes the Events of resources, but only when the status differs from the cached one.
 
 use std::fmt::Debug;
 
@@ -19,11 +19,11 @@ use crate::crd::{ClusterStatus, KafkaCluster, KafkaTopic, KafkaUser, TopicStatus
 use crate::names::MANAGER;
 use crate::operator::Operator;
 
-/// An Event's note holds at most this much.
+/// Maximum length of an Event's note.
 const NOTE_BYTES_MAX: usize = 1000;
 const NOT_FOUND: u16 = 404;
 
-/// Why a status could not be written.
+/// An error while writing a status.
 #[derive(Debug, Error)]
 #[error("write the status of {name}: {}", told(source))]
 pub(crate) struct ReportError {
@@ -31,7 +31,7 @@ pub(crate) struct ReportError {
     source: Box<kube::Error>,
 }
 
-/// An error in the words of the API server, without the rest of its answer.
+/// Returns the API server's error message, without the rest of its response.
 pub(crate) fn told(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
@@ -39,10 +39,10 @@ pub(crate) fn told(error: &kube::Error) -> String {
     }
 }
 
-/// What resources say about themselves.
+/// The status of a custom resource.
 pub(crate) trait Status: PartialEq + Default + Clone + Serialize {
     fn conditions(&self) -> &[Condition];
-    /// The same with other conditions, for the spec of this generation where there is one.
+    /// Replaces the conditions, and the observed generation if one is given.
     fn with(self, conditions: Vec<Condition>, observed_generation: Option<i64>) -> Self;
 }
 
@@ -63,7 +63,7 @@ macro_rules! statuses {
 
 statuses!(ClusterStatus, TopicStatus, UserStatus);
 
-/// A resource that reports.
+/// A custom resource that has a `Status`.
 pub(crate) trait Reporting:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + HasStatus<Status: Status>
@@ -82,51 +82,52 @@ impl<K> Reporting for K where
 {
 }
 
-/// Reports on a resource; `outlook` where there is one to tell people about.
+/// Writes the status if it changed. If `health` is given, also publishes an Event for a new problem.
 pub(crate) async fn status<K: Reporting>(
     operator: &Operator,
     resource: &K,
     status: K::Status,
-    outlook: Option<&Outlook>,
+    health: Option<&Outlook>,
 ) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     if before != status {
         write(operator, resource, &status).await?;
     }
-    tell(operator, resource, before.conditions(), outlook).await;
+    tell(operator, resource, before.conditions(), health).await;
     Ok(())
 }
 
-/// Says what becomes of a resource of which nothing else is known.
+/// Updates only the conditions and the observed generation of a resource.
 pub(crate) async fn outlook<K: Reporting>(
     operator: &Operator,
     resource: &K,
-    outlook: &Outlook,
+    health: &Outlook,
 ) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     let generation = resource.meta().generation;
-    let conditions = outlook.conditions(before.conditions(), generation, Timestamp::now());
-    status(operator, resource, before.with(conditions, generation), Some(outlook)).await
+    let conditions = health.conditions(before.conditions(), generation, Timestamp::now());
+    status(operator, resource, before.with(conditions, generation), Some(health)).await
 }
 
-/// Says that nothing can be done yet, unless the resource was well already: a broker that restarts is no news.
+/// Reports that the resource must wait. A resource that is already ready is left unchanged, so that a broker restart does not
+/// affect it.
 pub(crate) async fn wait<K: Reporting>(
     operator: &Operator,
     resource: &K,
-    outlook: &Outlook,
+    health: &Outlook,
 ) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     let generation = resource.meta().generation;
-    let is_known = find(before.conditions(), "Ready")
+    let is_ready = find(before.conditions(), "Ready")
         .is_some_and(|ready| ready.status == "True" && ready.observed_generation == generation);
-    if is_known && resource.meta().deletion_timestamp.is_none() {
+    if is_ready && resource.meta().deletion_timestamp.is_none() {
         return Ok(());
     }
-    let conditions = outlook.conditions(before.conditions(), generation, Timestamp::now());
-    status(operator, resource, before.with(conditions, None), Some(outlook)).await
+    let conditions = health.conditions(before.conditions(), generation, Timestamp::now());
+    status(operator, resource, before.with(conditions, None), Some(health)).await
 }
 
-/// Says that nothing is done about a resource.
+/// Reports that the resource is paused.
 pub(crate) async fn pause<K: Reporting>(operator: &Operator, resource: &K) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     let conditions = conditions::paused(before.conditions(), resource.meta().generation, Timestamp::now());
@@ -148,53 +149,53 @@ async fn write<K: Reporting>(
     });
     match api.patch_status(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await {
         Ok(_) => Ok(()),
-        // It went meanwhile: there is nobody to report to.
+        // The resource was deleted in the meantime.
         Err(kube::Error::Api(status)) if status.code == NOT_FOUND => Ok(()),
         Err(source) => Err(ReportError { name, source: Box::new(source) }),
     }
 }
 
-/// An Event for each refusal and each concern, when it begins or changes.
-async fn tell<K>(operator: &Operator, resource: &K, before: &[Condition], outlook: Option<&Outlook>)
+/// Publishes a warning Event when a rejection or a warning first appears or changes.
+async fn tell<K>(operator: &Operator, resource: &K, before: &[Condition], health: Option<&Outlook>)
 where
     K: Resource<DynamicType = ()>,
 {
-    let (reason, message) = match outlook {
+    let (reason, message) = match health {
         Some(Outlook::Refused { reason, message }) => (reason.as_str(), message),
-        Some(Outlook::ReadyBut { reason, concern, .. }) => (*reason, concern),
+        Some(Outlook::ReadyBut { reason, concern: warning, .. }) => (*reason, warning),
         _ => return,
     };
-    let known = find(before, "Degraded").is_some_and(|it| it.reason == reason && it.message == *message);
-    if known {
+    let is_reported = find(before, "Degraded").is_some_and(|it| it.reason == reason && it.message == *message);
+    if is_reported {
         return;
     }
-    tracing::warn!(kind = %K::kind(&()), name = resource.meta().name, reason, message, "not as it should be");
+    tracing::warn!(kind = %K::kind(&()), name = resource.meta().name, reason, message, "resource is degraded");
     publish(operator, resource, EventType::Warning, (reason, message)).await;
 }
 
-/// An Event for what a cluster offers to do, when it begins to.
+/// Publishes an Event when a rebalance first becomes possible.
 pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: Option<String>) {
     const REASON: &str = "RebalanceOffered";
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
-    let is_known = conditions.into_iter().any(|condition| condition.reason == REASON);
-    if let Some(message) = message.filter(|_| !is_known) {
+    let is_reported = conditions.into_iter().any(|condition| condition.reason == REASON);
+    if let Some(message) = message.filter(|_| !is_reported) {
         publish(operator, cluster, EventType::Normal, (REASON, &message)).await;
     }
 }
 
-/// An Event for a topic that stays although its resource goes.
+/// Publishes an Event for a topic that stays in Kafka although its resource is deleted.
 pub(crate) async fn kept(operator: &Operator, topic: &KafkaTopic) {
     let message =
         format!("Kafka keeps the topic {} and its records: delete.topic.enable is false", topic.topic());
     publish(operator, topic, EventType::Warning, ("TopicKept", &message)).await;
 }
 
-/// An Event for what stays of a user although the resource goes.
+/// Publishes an Event for ACLs that stay in Kafka although the user's resource is deleted.
 pub(crate) async fn left_behind(operator: &Operator, user: &KafkaUser, message: &str) {
     publish(operator, user, EventType::Warning, ("RulesKept", message)).await;
 }
 
-/// A lost Event is not tried again: a condition says it too.
+/// Publishes an Event. A failure is not retried, because a condition has the same information.
 async fn publish<K>(operator: &Operator, resource: &K, kind: EventType, (reason, message): (&str, &str))
 where
     K: Resource<DynamicType = ()>,
@@ -206,10 +207,10 @@ where
         action: "Reconcile".to_owned(),
         secondary: None,
     };
-    // One recorder for several Events would count those of one reason together, under the text of the first.
+    // Use a new recorder each time. A shared one would merge Events with the same reason under the first one's text.
     let recorder = Recorder::new(operator.client.clone(), operator.reporter.clone());
     if let Err(error) = recorder.publish(&event, &resource.object_ref(&())).await {
-        tracing::warn!(%error, "an Event was lost");
+        tracing::warn!(%error, "cannot publish Event");
     }
 }
 

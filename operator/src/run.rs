@@ -1,7 +1,7 @@
-//! The process: lead, watch, work, stop in order.
+//! The operator's main loop: acquires the Lease, starts the watches and workers, and shuts down cleanly.
 //!
-//! Order of a stop: workers finish the pass that they are in (no longer than [`STOP_TIMEOUT`]), then the Lease is released,
-//! so that the next operator goes on at once.
+//! On shutdown, the workers first finish their current reconcile, for at most [`STOP_TIMEOUT`]. Then the Lease is released, so
+//! that the next operator can take over immediately.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,17 +30,18 @@ use crate::queue::Again;
 use crate::shutdown;
 use crate::{cluster, topic, user};
 
-/// Clusters worked on at a time, and clusters whose topics or users are worked on at a time.
+/// Number of workers for each of the three queues: clusters, topics and users.
 const WORKERS: usize = 8;
-/// Shorter than a Lease holds without renewal: what is still under way must end before somebody else may begin.
+/// Must be shorter than the Lease duration, so that running work ends before another operator can take over.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How long the API server may say nothing while it owes an answer. Only this tells that a connection of the pool is dead.
+/// Read timeout for API server responses. It is the only way to detect a dead connection in the pool.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longer than a watch in which nothing happens: the API server ends it after 290 seconds, the watcher five later.
+/// Read timeout for watches. It must outlast an idle watch, which the API server ends after 290 seconds and the watcher after
+/// 295.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What all parts of the process share.
+/// State shared by all tasks of the process.
 #[derive(Clone)]
 struct Process {
     options: RunOptions,
@@ -63,15 +64,15 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     tasks.spawn(http::serve(socket, metrics.clone(), readiness.clone(), stop.clone()));
     let config = Config::infer().await.context("find the API server")?;
     let client = connect(&config, ANSWER_TIMEOUT)?;
-    let watching = connect(&config, WATCH_TIMEOUT)?;
+    let watch_client = connect(&config, WATCH_TIMEOUT)?;
     let lease = (options.namespace.as_str(), options.lease.as_str());
     let candidate = Candidate::new(client.clone(), lease, &options.identity, options.lease_duration);
     let acquired = stop.run_until_cancelled(candidate.acquire(|reached| readiness.set(reached))).await;
     let Some(lease) = acquired else { return Ok(()) };
-    let process = Process { options, client, watching, metrics, readiness, stop, tasks };
+    let process = Process { options, client, watching: watch_client, metrics, readiness, stop, tasks };
     let outcome = tokio::select! {
         outcome = process.lead() => outcome,
-        // Nothing of what is under way may go on.
+        // The Lease is lost, so all running work must stop immediately.
         () = candidate.hold(lease) => std::process::exit(1),
     };
     let (client, options) = (process.client.clone(), process.options.clone());
@@ -81,7 +82,7 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     outcome
 }
 
-/// Listens at `address`; where a machine has no IPv6, `::` stands for the addresses of IPv4.
+/// Binds to `address`. On a machine without IPv6, `::` falls back to `0.0.0.0`.
 async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     match TcpListener::bind(address).await {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse && address.ip().is_unspecified() => {
@@ -91,15 +92,15 @@ async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// A client of the API server that gives up a connection on which nothing comes for `silence_max`.
-fn connect(config: &Config, silence_max: Duration) -> anyhow::Result<Client> {
+/// Creates an API client that closes a connection after it receives nothing for `read_timeout`.
+fn connect(config: &Config, read_timeout: Duration) -> anyhow::Result<Client> {
     let mut config = config.clone();
-    config.read_timeout = Some(silence_max);
-    // The time that a connection lay in the pool does not count.
+    config.read_timeout = Some(read_timeout);
+    // Time that a connection spent idle in the pool does not count towards the timeout.
     config.reset_reader_on_write = true;
-    // A pass that was refused begins anew, with what has changed since: the client alone would repeat itself for minutes.
+    // The client's own retries would repeat a stale request for minutes. A failed reconcile is retried with fresh state instead.
     config.default_retry = false;
-    Client::try_from(config).context("make a client of the API server")
+    Client::try_from(config).context("create the Kubernetes client")
 }
 
 impl Process {
@@ -108,7 +109,7 @@ impl Process {
         self.readiness.set(false);
         self.metrics.lead(true);
         let started = self.stop.run_until_cancelled(self.operator()).await;
-        // The watches end with the stop too, which is no failure.
+        // A shutdown also ends the watches, which is not a failure.
         let Some(operator) = started.filter(|_| !self.stop.is_cancelled()).transpose()? else {
             return Ok(());
         };
@@ -123,7 +124,7 @@ impl Process {
         Ok(())
     }
 
-    /// Begins to watch, and waits until everything there is has been seen.
+    /// Starts the watches, waits until the caches are filled, and returns the shared operator state.
     async fn operator(&self) -> anyhow::Result<Operator> {
         let queues = Arc::new(Queues::default());
         let watches = Watches {
@@ -137,7 +138,7 @@ impl Process {
             Reporter { controller: MANAGER.to_owned(), instance: Some(self.options.identity.clone()) };
         let copies_zones = match self.options.copy_zones {
             Some(copies) => copies,
-            None => zone::is_copied(&self.client).await.context("ask for the API server's version")?,
+            None => zone::is_copied(&self.client).await.context("get the API server's version")?,
         };
         Ok(Operator {
             copies_zones,
@@ -156,7 +157,7 @@ impl Process {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some work did not end in time");
+            tracing::warn!("timed out waiting for workers to stop");
         }
     }
 }
@@ -164,34 +165,34 @@ impl Process {
 async fn work_on_clusters(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.clusters;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let result = cluster::reconcile(&operator, &key).await;
-        operator.metrics.passed("cluster", begun.elapsed());
-        let again =
+        operator.metrics.passed("cluster", started_at.elapsed());
+        let requeue =
             result.unwrap_or_else(|error| failed(&operator, "cluster", &key, (error.reason(), &error)));
-        queue.done(&key, again);
+        queue.done(&key, requeue);
     }
 }
 
 async fn work_on_topics(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.topics;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let result = topic::reconcile(&operator, &key).await;
-        operator.metrics.passed("topic", begun.elapsed());
-        let again = result.unwrap_or_else(|error| failed(&operator, "topic", &key, (error.reason(), &error)));
-        queue.done(&key, again);
+        operator.metrics.passed("topic", started_at.elapsed());
+        let requeue = result.unwrap_or_else(|error| failed(&operator, "topic", &key, (error.reason(), &error)));
+        queue.done(&key, requeue);
     }
 }
 
 async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.users;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let result = user::reconcile(&operator, &key).await;
-        operator.metrics.passed("user", begun.elapsed());
-        let again = result.unwrap_or_else(|error| failed(&operator, "user", &key, (error.reason(), &error)));
-        queue.done(&key, again);
+        operator.metrics.passed("user", started_at.elapsed());
+        let requeue = result.unwrap_or_else(|error| failed(&operator, "user", &key, (error.reason(), &error)));
+        queue.done(&key, requeue);
     }
 }
 
@@ -201,7 +202,7 @@ fn failed(
     key: &ClusterKey,
     (reason, error): (&'static str, &dyn std::error::Error),
 ) -> Again {
-    tracing::warn!(kind, cluster = %key, reason, %error, "a pass failed and is tried again");
+    tracing::warn!(kind, cluster = %key, reason, %error, "reconcile failed; will retry");
     operator.metrics.failed(kind, reason);
     Again::Backoff
 }
@@ -230,7 +231,7 @@ mod tests {
         let address = format!("http://{}", silent.local_addr().unwrap());
         let config = Config::new(address.parse().unwrap());
         let client = connect(&config, Duration::from_millis(20)).unwrap();
-        let answer = tokio::time::timeout(STOP_TIMEOUT, client.apiserver_version()).await;
-        assert!(answer.expect("the client gives up by itself").is_err());
+        let response = tokio::time::timeout(STOP_TIMEOUT, client.apiserver_version()).await;
+        assert!(response.expect("the client applies its own timeout").is_err());
     }
 }

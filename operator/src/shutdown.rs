@@ -1,5 +1,5 @@
-//! The last act of an operator that nobody takes over from: it lets go of topics and users. A namespace that is deleted later
-//! would otherwise wait for ever for an operator.
+//! Removes the finalizers of topics and users when the operator stops and no other operator will take over. Otherwise, deleting a
+//! namespace later would hang forever.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::crd::{KafkaTopic, KafkaUser};
 use crate::finalizer::{self, Finalized};
 use crate::report::told;
 
-/// Shorter than the time that the chart gives a pod to stop.
+/// Must be shorter than the termination grace period in the Helm chart.
 const TIMEOUT: Duration = Duration::from_secs(100);
 const WRITES_AT_ONCE: usize = 16;
 const NOT_FOUND: u16 = 404;
 
-/// Takes the finalizers away where the operator's Deployment is gone or shall have no pods.
+/// Removes the finalizers if the operator's Deployment is deleted or scaled to zero.
 pub(crate) async fn say(client: &Client, options: &RunOptions) {
     let Some(deployment) = &options.deployment else { return };
     let api: Api<Deployment> = Api::namespaced(client.clone(), &options.namespace);
@@ -37,7 +37,7 @@ pub(crate) async fn say(client: &Client, options: &RunOptions) {
         }
     };
     if tokio::time::timeout(TIMEOUT, all).await.is_err() {
-        tracing::warn!("some resources keep their finalizer: only an operator can delete them");
+        tracing::warn!("timed out removing finalizers; deleting the remaining resources needs a running operator");
     }
 }
 
@@ -52,7 +52,7 @@ fn is_over(deployment: Result<Deployment, kube::Error>) -> bool {
     }
 }
 
-/// An empty namespace stands for all.
+/// Removes the finalizer from all resources of kind `K` in `namespace`. An empty string means all namespaces.
 async fn let_go<K: Finalized>(client: &Client, namespace: &str) {
     let all: Api<K> = match namespace {
         "" => Api::all(client.clone()),
@@ -62,7 +62,7 @@ async fn let_go<K: Finalized>(client: &Client, namespace: &str) {
     let resources = match all.list(&ListParams::default()).await {
         Ok(resources) => resources.items,
         Err(error) => {
-            return tracing::warn!(%kind, error = told(&error), "the resources keep their finalizer");
+            return tracing::warn!(%kind, error = told(&error), "cannot list resources to remove their finalizers");
         }
     };
     let release = |resource: K| async move {
@@ -73,11 +73,11 @@ async fn let_go<K: Finalized>(client: &Client, namespace: &str) {
         let api: Api<K> = Api::namespaced(client.clone(), &resource.namespace().unwrap_or_default());
         api.patch(&resource.name_any(), &PatchParams::default(), &Patch::Merge(&patch)).await.is_ok()
     };
-    let bound = resources.into_iter().filter(finalizer::is_set);
+    let with_finalizer = resources.into_iter().filter(finalizer::is_set);
     let released: Vec<bool> =
-        stream::iter(bound).map(release).buffer_unordered(WRITES_AT_ONCE).collect().await;
+        stream::iter(with_finalizer).map(release).buffer_unordered(WRITES_AT_ONCE).collect().await;
     let count = released.iter().filter(|is_released| **is_released).count();
-    tracing::info!(%kind, count, "let go of the resources: nobody takes over");
+    tracing::info!(%kind, count, "removed finalizers because no operator will take over");
 }
 
 #[cfg(test)]

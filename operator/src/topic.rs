@@ -1,7 +1,7 @@
-//! The topics of one cluster, together: observe -> validate -> plan -> apply -> status.
+//! Reconciles all topics of one cluster together: observe, validate, plan, apply, status.
 //!
-//! All resources that name a cluster are one piece of work, so that ten thousand topics cost a handful of requests on one
-//! connection. A pass that finds everything as it should be writes nothing.
+//! All KafkaTopics of a cluster form one work item, so that ten thousand topics need only a few requests on one connection. A
+//! reconcile that finds no differences writes nothing.
 
 mod apply;
 mod observe;
@@ -32,10 +32,10 @@ use crate::queue::Again;
 use crate::replicas::{MOVING_MAX, Spread};
 use crate::report::{self, ReportError};
 
-/// How soon topics are looked at again while replicas move.
+/// Requeue delay while replicas are being reassigned.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Why a pass over topics did not reach its end. The variant's name is the metric's label.
+/// An error that aborted the reconcile of a cluster's topics. The variant's name is the metric's label.
 #[derive(Debug, Error)]
 pub(crate) enum TopicError {
     #[error("cluster {cluster} cannot be reached: {source}")]
@@ -64,22 +64,22 @@ struct Owner {
     wanted: Result<ValidatedTopic, Refusal>,
 }
 
-/// One pass over all topics that name the cluster `key`.
+/// Reconciles all topics that refer to the cluster `key`.
 pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Again, TopicError> {
     let topics = operator.caches.topics.filter(|topic| topic.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-    let standings = validate::standings(key, cluster.as_deref(), &topics);
+    let ownerships = validate::standings(key, cluster.as_deref(), &topics);
     let mut owners = Vec::new();
     let mut others = Vec::new();
-    for (resource, standing) in topics.into_iter().zip(standings) {
-        match standing {
-            Standing::Owner(wanted) => owners.push(Owner { name: resource.topic(), resource, wanted }),
+    for (resource, ownership) in topics.into_iter().zip(ownerships) {
+        match ownership {
+            Standing::Owner(desired) => owners.push(Owner { name: resource.topic(), resource, wanted: desired }),
             Standing::Orphan => others.push((resource, orphaned(key))),
-            Standing::Stranger(refusal) => others.push((resource, refused(&refusal))),
+            Standing::Stranger(rejection) => others.push((resource, refused(&rejection))),
         }
     }
-    let settle = |(resource, outlook): (Arc<KafkaTopic>, Outlook)| async move {
-        without_topic(operator, &resource, outlook).await
+    let settle = |(resource, health): (Arc<KafkaTopic>, Outlook)| async move {
+        without_topic(operator, &resource, health).await
     };
     all(others.into_iter().map(settle).collect()).await?;
     let (paused, owners): (Vec<_>, Vec<_>) =
@@ -89,7 +89,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<A
     }
     match cluster {
         Some(cluster) if !owners.is_empty() => with_cluster(operator, key, &cluster, owners).await,
-        // A cluster of several nodes is asked about itself all the same.
+        // Keep the connection: the cluster reconciler also uses it for clusters with several nodes.
         Some(cluster) if !cluster.is_single() => Ok(Again::Never),
         _ => {
             operator.close_unused(key);
@@ -99,23 +99,23 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<A
 }
 
 fn orphaned(key: &ClusterKey) -> Outlook {
-    Outlook::progressing("ClusterNotFound", format!("waits for KafkaCluster {key}"))
+    Outlook::progressing("ClusterNotFound", format!("waiting for KafkaCluster {key}"))
 }
 
-fn refused(refusal: &Refusal) -> Outlook {
-    Outlook::refused(refusal.reason(), refusal.to_string())
+fn refused(rejection: &Refusal) -> Outlook {
+    Outlook::refused(rejection.reason(), rejection.to_string())
 }
 
-/// A resource that has no topic holds nobody up: it has no finalizer.
-async fn without_topic(operator: &Operator, topic: &KafkaTopic, outlook: Outlook) -> Result<(), TopicError> {
-    let is_going = topic.metadata.deletion_timestamp.is_some();
-    if is_paused(topic) && !is_going {
+/// Handles a resource that owns no topic. Its finalizer is removed, so that it cannot block a deletion.
+async fn without_topic(operator: &Operator, topic: &KafkaTopic, health: Outlook) -> Result<(), TopicError> {
+    let is_terminating = topic.metadata.deletion_timestamp.is_some();
+    if is_paused(topic) && !is_terminating {
         return Ok(report::pause(operator, topic).await?);
     }
-    if !finalizer::set(operator, topic, false).await? || is_going {
+    if !finalizer::set(operator, topic, false).await? || is_terminating {
         return Ok(());
     }
-    Ok(report::outlook(operator, topic, &outlook).await?)
+    Ok(report::outlook(operator, topic, &health).await?)
 }
 
 async fn with_cluster(
@@ -131,14 +131,14 @@ async fn with_cluster(
             operator,
             &owners,
             "ClusterNotReady",
-            &format!("waits until KafkaCluster {key} has a ready broker"),
+            &format!("waiting until KafkaCluster {key} has a ready broker"),
         )
         .await?;
         return Ok(Again::Never);
     }
     let admin = operator.admin(key, cluster.brokers());
     match in_kafka(operator, &admin, owners, cluster.is_single()).await? {
-        Ok(again) => Ok(again),
+        Ok(requeue) => Ok(requeue),
         Err((owners, source)) => {
             admin.move_on().await;
             wait(operator, &owners, "ClusterUnreachable", &format!("KafkaCluster {key}: {source}")).await?;
@@ -153,11 +153,11 @@ async fn wait(
     reason: &'static str,
     message: &str,
 ) -> Result<(), ReportError> {
-    let outlook = Outlook::progressing(reason, message);
-    all(owners.iter().map(|owner| report::wait(operator, &*owner.resource, &outlook)).collect()).await
+    let health = Outlook::progressing(reason, message);
+    all(owners.iter().map(|owner| report::wait(operator, &*owner.resource, &health)).collect()).await
 }
 
-/// The part of a pass that talks to Kafka. Gives the owners back where Kafka does not answer.
+/// Runs the part of the reconcile that uses the Kafka API. If Kafka does not respond, returns the owners with the error.
 async fn in_kafka(
     operator: &Operator,
     admin: &Admin,
@@ -167,12 +167,12 @@ async fn in_kafka(
     let names: Vec<_> = owners.iter().map(|owner| owner.name.clone()).collect();
     let configured: Vec<_> =
         owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
-    let (observed, mut movement) = match look(admin, &names, &configured, single).await {
-        Ok(seen) => seen,
+    let (observed, mut reassignments) = match look(admin, &names, &configured, single).await {
+        Ok(snapshot) => snapshot,
         Err(error) => return Ok(Err((owners, error))),
     };
     let owners = guard(operator, owners).await?;
-    let (batch, mut refusals) = plan_all(&owners, &observed, &movement);
+    let (batch, mut rejections) = plan_all(&owners, &observed, &reassignments);
     let outcomes = match batch.run(admin).await {
         Ok(outcomes) => outcomes,
         Err(error) => return Ok(Err((owners, error))),
@@ -181,26 +181,26 @@ async fn in_kafka(
     let mut topics = observed;
     if !touched.is_empty() {
         match look(admin, &touched, &[], single).await {
-            Ok((newer, since)) => {
+            Ok((newer, latest)) => {
                 topics.extend(newer);
-                movement = since;
+                reassignments = latest;
             }
             Err(error) => return Ok(Err((owners, error))),
         }
     }
     let interval = operator.options.drift_interval;
-    let mut again = Again::After(if movement.len() > 0 { interval.min(LOOK_AGAIN) } else { interval });
+    let mut requeue = Again::After(if reassignments.len() > 0 { interval.min(LOOK_AGAIN) } else { interval });
     let mut writes = Vec::new();
     for owner in owners {
-        let tried = Tried { outcome: outcomes.get(&owner.name), refusal: refusals.remove(&owner.name) };
-        let verdict = status::judge(&owner, topics.remove(&owner.name), tried);
-        if verdict.is_tried_again() {
-            again = Again::Backoff;
+        let attempt = Tried { outcome: outcomes.get(&owner.name), refusal: rejections.remove(&owner.name) };
+        let topic_outcome = status::judge(&owner, topics.remove(&owner.name), attempt);
+        if topic_outcome.is_tried_again() {
+            requeue = Again::Backoff;
         }
-        writes.push(conclude(operator, owner, verdict));
+        writes.push(conclude(operator, owner, topic_outcome));
     }
     all(writes).await?;
-    Ok(Ok(again))
+    Ok(Ok(requeue))
 }
 
 async fn look(
@@ -209,9 +209,9 @@ async fn look(
     configured: &[String],
     single: bool,
 ) -> Result<(observe::Topics, Movement), ClientError> {
-    let mut movement = Movement::observe(admin, single).await?;
-    let topics = observe::observe(admin, names, configured, &mut movement).await?;
-    Ok((topics, movement))
+    let mut reassignments = Movement::observe(admin, single).await?;
+    let topics = observe::observe(admin, names, configured, &mut reassignments).await?;
+    Ok((topics, reassignments))
 }
 
 impl Owner {
@@ -219,7 +219,7 @@ impl Owner {
         !self.resource.spec.config.is_empty() || !self.applied().is_empty()
     }
 
-    /// The keys that the resource has set before.
+    /// Returns the config keys that the resource has set before.
     fn applied(&self) -> &[String] {
         self.resource.status.as_ref().map_or(&[], |status| &status.config_keys)
     }
@@ -228,28 +228,28 @@ impl Owner {
         self.resource.metadata.deletion_timestamp.is_some()
     }
 
-    /// Whether its topic goes with the resource, now.
+    /// Returns true if the resource is being deleted and its topic must be deleted with it.
     fn deletes(&self) -> bool {
         self.is_going() && validate::deletes(&self.resource) && finalizer::is_set(&*self.resource)
     }
 
-    /// Whether `there` is its own topic: one that has been as the resource says, or is so and was not noted yet. A topic
-    /// that was there before, and with which the resource was refused, is somebody else's.
-    fn owns(&self, there: &ObservedTopic) -> bool {
-        let is_noted =
-            self.resource.status.as_ref().is_some_and(|status| status.topic_id.as_ref() == Some(&there.id));
-        let plan = |wanted| plan::plan(wanted, Some(there), self.applied(), None);
-        is_noted || self.wanted.as_ref().is_ok_and(|wanted| plan(wanted) == Ok(Vec::new()))
+    /// Returns true if `existing` is this resource's topic: its id is recorded in the status, or it matches the spec and has not
+    /// been recorded yet. A pre-existing topic for which the resource was rejected does not belong to the resource.
+    fn owns(&self, existing: &ObservedTopic) -> bool {
+        let is_recorded =
+            self.resource.status.as_ref().is_some_and(|status| status.topic_id.as_ref() == Some(&existing.id));
+        let plan = |desired| plan::plan(desired, Some(existing), self.applied(), None);
+        is_recorded || self.wanted.as_ref().is_ok_and(|desired| plan(desired) == Ok(Vec::new()))
     }
 }
 
-/// Before anything is done in Kafka, what will undo it: the finalizer that deletes the topic, and the keys that are taken
-/// back. Yields the owners that are as they should be.
+/// Before any change in Kafka, records the state needed to undo it: the finalizer that deletes the topic, and the config keys to
+/// reset. Returns the owners for which both are in place.
 async fn guard(operator: &Operator, owners: Vec<Owner>) -> Result<Vec<Owner>, TopicError> {
     let set = |owner: Owner| async move {
-        let wanted = validate::deletes(&owner.resource);
+        let desired = validate::deletes(&owner.resource);
         let is_settled = owner.is_going()
-            || (finalizer::set(operator, &*owner.resource, wanted).await?
+            || (finalizer::set(operator, &*owner.resource, desired).await?
                 && note_keys(operator, &owner).await?);
         Ok::<_, TopicError>(is_settled.then_some(owner))
     };
@@ -257,8 +257,8 @@ async fn guard(operator: &Operator, owners: Vec<Owner>) -> Result<Vec<Owner>, To
     settled.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// Notes the keys that the resource is about to set. False when it had to: the newer version of the resource is on its way
-/// here, and its pass with it.
+/// Records in the status the config keys that the resource is about to set. Returns false if the status had to change; the
+/// updated resource then triggers another reconcile.
 async fn note_keys(operator: &Operator, owner: &Owner) -> Result<bool, TopicError> {
     let Some(status) = status::with_new_keys(owner) else { return Ok(true) };
     report::status(operator, &*owner.resource, status, None).await?;
@@ -268,16 +268,16 @@ async fn note_keys(operator: &Operator, owner: &Owner) -> Result<bool, TopicErro
 fn plan_all(
     owners: &[Owner],
     observed: &observe::Topics,
-    movement: &Movement,
+    reassignments: &Movement,
 ) -> (Batch, BTreeMap<String, Refusal>) {
     let partitions = || observed.values().flatten().flatten().flat_map(|topic| &topic.partitions);
-    let mut spread = movement.brokers.as_ref().map(|brokers| Spread::new(brokers, partitions()));
+    let mut spread = reassignments.brokers.as_ref().map(|brokers| Spread::new(brokers, partitions()));
     let mut batch = Batch::default();
-    let mut refusals = BTreeMap::new();
+    let mut rejections = BTreeMap::new();
     for owner in owners {
         let present = observed.get(&owner.name);
         if owner.is_going() {
-            if owner.deletes() && matches!(present, Some(Ok(Some(there))) if owner.owns(there)) {
+            if owner.deletes() && matches!(present, Some(Ok(Some(existing))) if owner.owns(existing)) {
                 batch.delete(&owner.name);
             }
             continue;
@@ -286,26 +286,27 @@ fn plan_all(
         let planned = owner
             .wanted
             .clone()
-            .and_then(|wanted| plan::plan(&wanted, present.as_ref(), owner.applied(), spread.as_mut()));
+            .and_then(|desired| plan::plan(&desired, present.as_ref(), owner.applied(), spread.as_mut()));
         match planned {
             Ok(actions) => actions.into_iter().for_each(|action| batch.add(&owner.name, action)),
-            Err(refusal) => drop(refusals.insert(owner.name.clone(), refusal)),
+            Err(rejection) => drop(rejections.insert(owner.name.clone(), rejection)),
         }
     }
-    batch.limit_moves(MOVING_MAX.saturating_sub(movement.len()));
-    (batch, refusals)
+    batch.limit_moves(MOVING_MAX.saturating_sub(reassignments.len()));
+    (batch, rejections)
 }
 
-/// Lets a resource go whose topic is gone or stays for good, and reports on all others.
-async fn conclude(operator: &Operator, owner: Owner, verdict: Verdict) -> Result<(), TopicError> {
-    if owner.is_going() && verdict.is_kept {
+/// Removes the finalizer of a terminating resource whose topic is deleted or is retained. Writes the status of any other
+/// resource.
+async fn conclude(operator: &Operator, owner: Owner, topic_outcome: Verdict) -> Result<(), TopicError> {
+    if owner.is_going() && topic_outcome.is_kept {
         report::kept(operator, &owner.resource).await;
     }
-    if owner.is_going() && (!owner.deletes() || verdict.is_kept || verdict.is_gone(&owner)) {
+    if owner.is_going() && (!owner.deletes() || topic_outcome.is_kept || topic_outcome.is_gone(&owner)) {
         finalizer::set(operator, &*owner.resource, false).await?;
         return Ok(());
     }
-    let outlook = verdict.outlook.clone();
-    let status = status::status(&owner.resource, verdict, Timestamp::now());
-    Ok(report::status(operator, &*owner.resource, status, Some(&outlook)).await?)
+    let health = topic_outcome.outlook.clone();
+    let status = status::status(&owner.resource, topic_outcome, Timestamp::now());
+    Ok(report::status(operator, &*owner.resource, status, Some(&health)).await?)
 }

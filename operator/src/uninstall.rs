@@ -1,4 +1,4 @@
-//! Refuses an uninstall that would leave topics behind whose deletion nobody could finish.
+//! The `uninstall-check` command. It fails if an uninstall would leave topics whose deletion needs a running operator.
 
 use anyhow::{Context, bail};
 use kube::api::ListParams;
@@ -7,10 +7,10 @@ use kube::{Api, Client, ResourceExt};
 use crate::cli::Scope;
 use crate::crd::{DeletionPolicy, KafkaTopic};
 
-/// How many topics are named.
+/// Maximum number of topics listed by name in the error.
 const NAMED_MAX: usize = 10;
 
-/// Fails when there are topics with a finalizer, or that would get one, and says which.
+/// Fails if any topic has or would get a finalizer, and lists those topics.
 pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
     let client = Client::try_default().await.context("find the API server")?;
     let mut apis: Vec<Api<KafkaTopic>> =
@@ -22,14 +22,14 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
     for api in apis {
         let topics = match api.list(&ListParams::default()).await {
             Ok(topics) => topics,
-            // No definition, no topics.
+            // The CRD is not installed, so there are no topics.
             Err(kube::Error::Api(status)) if status.code == 404 => continue,
             Err(error) => return Err(error).context("list the topics"),
         };
-        let bound =
+        let with_finalizer =
             topics.items.into_iter().filter(|topic| topic.spec.deletion_policy == DeletionPolicy::Delete);
         names.extend(
-            bound.map(|topic| format!("{}/{}", topic.namespace().unwrap_or_default(), topic.name_any())),
+            with_finalizer.map(|topic| format!("{}/{}", topic.namespace().unwrap_or_default(), topic.name_any())),
         );
     }
     if names.is_empty() {
@@ -38,7 +38,7 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
     let count = names.len();
     names.truncate(NAMED_MAX);
     bail!(
-        "{count} KafkaTopic resources have deletionPolicy Delete, which only a running operator can carry out: {}{}. \
+        "{count} KafkaTopic resources have deletionPolicy Delete, which only a running operator can execute: {}{}. \
          Delete them first, or set their deletionPolicy to Retain.",
         names.join(", "),
         if count > NAMED_MAX { ", ..." } else { "" }

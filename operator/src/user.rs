@@ -1,7 +1,7 @@
-//! The users of one cluster, together: observe -> plan -> note -> apply -> status.
+//! Reconciles all users of one cluster together: observe, plan, record, apply, status.
 //!
-//! What a resource is about to write to the cluster is noted in its status first. Its part in the pass ends there, and the pass that
-//! the noted status brings about goes on: the caches never lack what was written.
+//! Before a resource writes to the cluster, the intended writes are recorded in its status. Its reconcile ends there, and the
+//! status update triggers another reconcile that continues. The cached status therefore always lists everything that was written.
 
 mod acl;
 mod apply;
@@ -38,7 +38,7 @@ use crate::operator::{Operator, all, is_paused, side_by_side};
 use crate::queue::Again;
 use crate::report::{self, ReportError};
 
-/// Why a pass over users did not reach its end. The variant's name is the metric's label.
+/// An error that aborted the reconcile of a cluster's users. The variant's name is the metric's label.
 #[derive(Debug, Error)]
 pub(crate) enum UserError {
     #[error("the cluster cannot be reached: {0}")]
@@ -59,188 +59,189 @@ impl UserError {
     }
 }
 
-/// One pass over all users that name the cluster `key`.
+/// Reconciles all users that refer to the cluster `key`.
 pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Again, UserError> {
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-    let standings = validate::standings(key, cluster.as_deref(), &users);
-    let (mut members, mut others) = (Vec::new(), Vec::new());
-    for (resource, standing) in users.into_iter().zip(standings) {
-        match Member::new(&resource, standing) {
-            Ok(member) => members.push(member),
-            Err(outlook) => others.push((resource, outlook)),
+    let ownerships = validate::standings(key, cluster.as_deref(), &users);
+    let (mut managed_users, mut others) = (Vec::new(), Vec::new());
+    for (resource, ownership) in users.into_iter().zip(ownerships) {
+        match Member::new(&resource, ownership) {
+            Ok(managed_user) => managed_users.push(managed_user),
+            Err(health) => others.push((resource, health)),
         }
     }
-    let is_left_alone = |member: &Member| is_paused(&*member.resource) && !member.is_going();
-    let (paused, members): (Vec<_>, Vec<_>) = members.into_iter().partition(is_left_alone);
-    let others = others.iter().map(|(user, outlook)| without_cluster(operator, user, outlook));
+    let is_skipped = |managed_user: &Member| is_paused(&*managed_user.resource) && !managed_user.is_going();
+    let (paused, managed_users): (Vec<_>, Vec<_>) = managed_users.into_iter().partition(is_skipped);
+    let others = others.iter().map(|(user, health)| without_cluster(operator, user, health));
     let others = all(others.collect()).await;
     let paused = all(paused.iter().map(|it| report::pause(operator, &*it.resource)).collect()).await;
-    let again = match cluster {
-        Some(cluster) if !members.is_empty() => with_cluster(operator, key, &cluster, members).await,
+    let requeue = match cluster {
+        Some(cluster) if !managed_users.is_empty() => with_cluster(operator, key, &cluster, managed_users).await,
         _ => {
             operator.close_unused(key);
             Ok(Again::Never)
         }
     };
-    others.and(paused.map_err(UserError::from)).and(again)
+    others.and(paused.map_err(UserError::from)).and(requeue)
 }
 
-/// A resource that has nothing in the cluster holds nobody up: it has no finalizer.
-async fn without_cluster(operator: &Operator, user: &KafkaUser, outlook: &Outlook) -> Result<(), UserError> {
-    let is_going = user.metadata.deletion_timestamp.is_some();
-    if is_paused(user) && !is_going {
+/// Handles a resource that has no state in the cluster. Its finalizer is removed, so that it cannot block a deletion.
+async fn without_cluster(operator: &Operator, user: &KafkaUser, health: &Outlook) -> Result<(), UserError> {
+    let is_terminating = user.metadata.deletion_timestamp.is_some();
+    if is_paused(user) && !is_terminating {
         return Ok(report::pause(operator, user).await?);
     }
-    if !finalizer::set(operator, user, false).await? || is_going {
+    if !finalizer::set(operator, user, false).await? || is_terminating {
         return Ok(());
     }
-    Ok(report::outlook(operator, user, outlook).await?)
+    Ok(report::outlook(operator, user, health).await?)
 }
 
 async fn with_cluster(
     operator: &Operator,
     key: &ClusterKey,
     cluster: &KafkaCluster,
-    members: Vec<Member>,
+    managed_users: Vec<Member>,
 ) -> Result<Again, UserError> {
     let issuer = Issuer::of(operator, key);
-    // Certificates do not wait for the brokers.
-    let certified = side_by_side(members.into_iter().map(|it| certify(operator, it, &issuer)).collect());
-    let members: Vec<_> = certified.collect().await;
+    // Certificates are issued even if no broker is ready.
+    let with_certificates = side_by_side(managed_users.into_iter().map(|it| certify(operator, it, &issuer)).collect());
+    let managed_users: Vec<_> = with_certificates.collect().await;
     let wait = async |reason, message| {
-        let outlook = Outlook::progressing(reason, message);
-        all(members.iter().map(|member| report::wait(operator, &*member.resource, &outlook)).collect()).await
+        let health = Outlook::progressing(reason, message);
+        all(managed_users.iter().map(|managed_user| report::wait(operator, &*managed_user.resource, &health)).collect()).await
     };
     let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
     if !is_up && !operator.sessions.is_overridden() {
-        wait("ClusterNotReady", format!("waits until KafkaCluster {key} has a ready broker")).await?;
+        wait("ClusterNotReady", format!("waiting until KafkaCluster {key} has a ready broker")).await?;
         return Ok(Again::Never);
     }
     let admin = operator.admin(key, cluster.brokers());
-    let again = in_kafka(operator, &admin, &members, &issuer).await;
-    if let Err(UserError::ClusterUnreachable(source)) = &again {
+    let requeue = in_kafka(operator, &admin, &managed_users, &issuer).await;
+    if let Err(UserError::ClusterUnreachable(source)) = &requeue {
         admin.move_on().await;
         wait("ClusterUnreachable", format!("KafkaCluster {key}: {source}")).await?;
     }
-    again
+    requeue
 }
 
-/// Sees to the certificate of a member that logs in by one.
-async fn certify(operator: &Operator, member: Member, issuer: &Issuer) -> Member {
-    let Login::Certificate(validity) = *member.login() else { return member };
-    let followed = member.resource.status.as_ref().and_then(status::followed);
-    let held = certificate::show(operator, &member.resource, (validity, followed), issuer).await;
-    Member { certificate: held.map(Some).map_err(|error| error.outlook()), ..member }
+/// Issues or renews the certificate of a user that authenticates with one.
+async fn certify(operator: &Operator, managed_user: Member, issuer: &Issuer) -> Member {
+    let Login::Certificate(validity) = *managed_user.login() else { return managed_user };
+    let applied = managed_user.resource.status.as_ref().and_then(status::followed);
+    let secret_state = certificate::show(operator, &managed_user.resource, (validity, applied), issuer).await;
+    Member { certificate: secret_state.map(Some).map_err(|error| error.outlook()), ..managed_user }
 }
 
-/// The part of a pass that talks to Kafka.
+/// Runs the part of the reconcile that uses the Kafka API.
 async fn in_kafka(
     operator: &Operator,
     admin: &Admin,
-    members: &[Member],
+    managed_users: &[Member],
     issuer: &Issuer,
 ) -> Result<Again, UserError> {
-    let observed = observe::observe(admin, members).await?;
-    let planned = members.iter().map(|member| member.plan(operator, observed.user(&member.name), issuer));
-    // What fails for one holds nobody else up.
-    let (mut noted, mut outcome) = (Vec::new(), Ok(()));
+    let observed = observe::observe(admin, managed_users).await?;
+    let planned = managed_users.iter().map(|managed_user| managed_user.plan(operator, observed.user(&managed_user.name), issuer));
+    // A failure for one user must not block the others.
+    let (mut recorded, mut outcome) = (Vec::new(), Ok(()));
     for work in side_by_side(planned.map(|work| note(operator, work)).collect()).collect::<Vec<_>>().await {
         match work {
-            Ok(work) => noted.extend(work),
+            Ok(work) => recorded.extend(work),
             Err(error) => outcome = outcome.and(Err(error)),
         }
     }
-    let prepared = side_by_side(noted.into_iter().map(|work| prepare(operator, work, issuer)).collect());
+    let prepared = side_by_side(recorded.into_iter().map(|work| prepare(operator, work, issuer)).collect());
     let prepared: Vec<(Work<'_>, _, _)> = prepared.collect().await;
     let mut batch = Batch::default();
     for (work, change, _) in &prepared {
         batch.add(&work.member.name, &work.plan, change.clone());
     }
-    let mut refusals = batch.run(admin).await?;
-    let concluded = prepared.into_iter().map(|(Work { member, observed, plan, .. }, _, held)| {
-        let refused = refusals.remove(&principal(&member.name));
-        conclude(operator, member, Tried { plan, observed, held, refused })
+    let mut rejections = batch.run(admin).await?;
+    let finished = prepared.into_iter().map(|(Work { member: managed_user, observed, plan, .. }, _, secret_state)| {
+        let kafka_error = rejections.remove(&principal(&managed_user.name));
+        conclude(operator, managed_user, Tried { plan, observed, held: secret_state, refused: kafka_error })
     });
-    let mut again = Again::After(operator.options.drift_interval);
-    for is_well in side_by_side(concluded.collect()).collect::<Vec<_>>().await {
-        match is_well {
+    let mut requeue = Again::After(operator.options.drift_interval);
+    for succeeded in side_by_side(finished.collect()).collect::<Vec<_>>().await {
+        match succeeded {
             Ok(true) => {}
-            Ok(false) => again = Again::Backoff,
+            Ok(false) => requeue = Again::Backoff,
             Err(error) => outcome = outcome.and(Err(error)),
         }
     }
-    outcome.map(|()| again)
+    outcome.map(|()| requeue)
 }
 
-/// Notes what the resource is about to write, and sees to it that the resource stays until that is taken back. `None` when it had
-/// to: the newer version of the resource is on its way here, and its pass with it.
+/// Adds the finalizer and records the intended writes in the status, so that they can be undone later. Returns `None` if the
+/// resource had to be updated; the update then triggers another reconcile.
 async fn note<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, UserError> {
-    let (member, claimed) = (work.member, &work.plan.claimed);
-    if member.is_going() || claimed.is_empty() {
+    let (managed_user, intended) = (work.member, &work.plan.claimed);
+    if managed_user.is_going() || intended.is_empty() {
         return Ok(Some(work));
     }
-    if !finalizer::set(operator, &*member.resource, true).await? {
+    if !finalizer::set(operator, &*managed_user.resource, true).await? {
         return Ok(None);
     }
-    if *claimed == member.written {
+    if *intended == managed_user.written {
         return Ok(Some(work));
     }
-    let mut status = member.resource.status.clone().unwrap_or_default();
-    status.written = claimed.into();
-    status.principal = Some(principal(&member.name));
-    report::status(operator, &*member.resource, status, None).await?;
+    let mut status = managed_user.resource.status.clone().unwrap_or_default();
+    status.written = intended.into();
+    status.principal = Some(principal(&managed_user.name));
+    report::status(operator, &*managed_user.resource, status, None).await?;
     Ok(None)
 }
 
-/// Does what has to be done about the Secret. Yields what becomes of the password in Kafka, and what clients log in with.
+/// Creates, updates or deletes the user's Secret. Returns the work, the password change for Kafka, and the state of the Secret.
 async fn prepare<'a>(
     operator: &Operator,
     work: Work<'a>,
     issuer: &Issuer,
 ) -> (Work<'a>, Option<PasswordChange>, Result<Option<Held>, Outlook>) {
-    let member = work.member;
-    let user = &*member.resource;
-    let followed = || user.status.as_ref().and_then(status::followed);
-    let (change, held) = match (work.plan.password, member.login()) {
-        _ if let Some(refusal) = &work.refusal => (None, Err(refusal.outlook())),
+    let managed_user = work.member;
+    let user = &*managed_user.resource;
+    let applied = || user.status.as_ref().and_then(status::followed);
+    let (change, secret_state) = match (work.plan.password, managed_user.login()) {
+        _ if let Some(rejection) = &work.refusal => (None, Err(rejection.outlook())),
         (PasswordStep::Write, Login::Password(from)) => {
             match password::show(operator, user, from.as_ref(), issuer).await {
-                Ok((password, held)) => (Some(hashed(password).await), Ok(Some(held))),
+                Ok((password, secret_state)) => (Some(hashed(password).await), Ok(Some(secret_state))),
                 Err(error) => (None, Err(error.outlook())),
             }
         }
-        (_, Login::Password(_)) => (None, Ok(followed())),
-        (step, login) => {
+        (_, Login::Password(_)) => (None, Ok(applied())),
+        (step, credential) => {
             let change = (step == PasswordStep::Delete).then_some(PasswordChange::Delete(Hash::Sha512));
-            let has_none = *login == Login::Elsewhere && member.wanted.is_some();
+            let has_none = *credential == Login::Elsewhere && managed_user.wanted.is_some();
             let removed = if has_none { secret::remove(operator, user).await } else { Ok(()) };
-            (change, removed.map_err(|error| error.outlook()).and_then(|()| member.certificate.clone()))
+            (change, removed.map_err(|error| error.outlook()).and_then(|()| managed_user.certificate.clone()))
         }
     };
-    (work, change, held)
+    (work, change, secret_state)
 }
 
 async fn hashed(password: String) -> PasswordChange {
     let hashed = move || SaltedPassword::new(Hash::Sha512, &password, ITERATIONS);
-    // It takes milliseconds for each.
+    // Hashing takes several milliseconds per password, so run it on a blocking thread.
     PasswordChange::Set(tokio::task::spawn_blocking(hashed).await.expect("hashing does not panic"))
 }
 
-/// Lets a resource go whose traces are gone, and reports on all others. False where something is to be tried again.
-async fn conclude(operator: &Operator, member: &Member, tried: Tried) -> Result<bool, UserError> {
-    let user = &*member.resource;
-    if member.is_going() && tried.refused.is_none() {
-        if let Some(left) = tried.left_behind() {
+/// Removes the finalizer of a terminating resource whose state in Kafka is deleted. Writes the status of any other resource.
+/// Returns false if the reconcile must be retried.
+async fn conclude(operator: &Operator, managed_user: &Member, attempt: Tried) -> Result<bool, UserError> {
+    let user = &*managed_user.resource;
+    if managed_user.is_going() && attempt.refused.is_none() {
+        if let Some(left) = attempt.left_behind() {
             report::left_behind(operator, user, &left).await;
         }
         finalizer::set(operator, user, false).await?;
         return Ok(true);
     }
-    let outlook = status::outlook(member, &tried);
-    let status = status::status(member, &tried, &outlook, Timestamp::now());
-    let is_bound = !status.written.is_empty();
-    report::status(operator, user, status, Some(&outlook)).await?;
-    finalizer::set(operator, user, is_bound).await?;
-    Ok(!matches!(outlook, Outlook::Failing { .. }))
+    let health = status::outlook(managed_user, &attempt);
+    let status = status::status(managed_user, &attempt, &health, Timestamp::now());
+    let needs_finalizer = !status.written.is_empty();
+    report::status(operator, user, status, Some(&health)).await?;
+    finalizer::set(operator, user, needs_finalizer).await?;
+    Ok(!matches!(health, Outlook::Failing { .. }))
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Makes the root folder of the image for compose files, scripts and tests: broker and tools under all their names, two shells,
-# and the files that other Kafka images have.
-# Usage: rootfs.sh FOLDER BINARY, where BINARY is the program `milena`
+# Creates the root file system of the image for compose files, scripts and tests. It has the broker and tools under all their
+# names, two shells, and the files that other Kafka images have.
+# Usage: rootfs.sh DIRECTORY BINARY, where BINARY is the program `milena`
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 
@@ -13,7 +13,7 @@ cp -R "$here/kafka/." "$root"
 for applet in $("$busybox" --list); do
   [[ $applet == busybox || -e $root/bin/$applet ]] || ln -s busybox "$root/bin/$applet"
 done
-# Scripts name it by its path.
+# Scripts call env by its absolute path.
 ln -s ../../bin/busybox "$root/usr/bin/env"
 rm -f "$root/bin/nc"
 ln -s ../usr/bin/milena "$root/bin/nc"
@@ -31,7 +31,7 @@ done
 mkdir -p "$root/usr/share/doc/milena"
 (cd "$here/../.." && packaging/linux/sbom.py milena-tools) > "$root/usr/share/doc/milena/sbom.cdx.json"
 
-# Whoever runs the broker belongs to the group 0: user 1000 here, any user on OpenShift, 1001 with Bitnami's volumes.
+# The broker's user is always in group 0: user 1000 in this image, any user on OpenShift, and 1001 with Bitnami's volumes.
 mkdir -p "$root"/{home/appuser,var/lib/kafka/data,etc/kafka/secrets,bitnami/kafka/data,mnt/shared/config,opt/kafka/config,usr/sbin}
 chmod -R g=u "$root"/{home/appuser,var/lib/kafka,etc/kafka,etc/confluent,bitnami,mnt,opt,usr/sbin,work}
 printf 'root:x:0:0::/:/bin/sh\nappuser:x:1000:0::/home/appuser:/bin/sh\n' > "$root/etc/passwd"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Packs the program for machines without Kubernetes: a tar file for any Linux and a package for Debian and Ubuntu.
-# Usage: build.sh BINARY FOLDER, where BINARY is the program `milena`
+# Builds packages for machines without Kubernetes: a tar file for any Linux, and a package for Debian and Ubuntu.
+# Usage: build.sh BINARY DIRECTORY, where BINARY is the program `milena`
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 
@@ -9,12 +9,12 @@ mkdir -p "$2"
 target=$(cd "$2" && pwd)
 version=$("$binary" version | cut -d ' ' -f 2)
 architecture=$(dpkg --print-architecture)
-# The newest symbols that it needs of the C library.
+# The newest glibc symbol version that the binary needs.
 libc=$(objdump -T "$binary" | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -n 1)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# Every name that scripts may call, with `.sh` and without.
+# Creates a link for every tool name, with and without `.sh`.
 link_tools() {
   local tool
   for tool in $("$binary" names); do
@@ -52,7 +52,7 @@ Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1
 Conflicts: kafka
 Installed-Size: $(du -sk "$root" | cut -f 1)
 Description: Kafka broker and command-line tools without a JVM
- Clients take the broker for Apache Kafka. The tools have Kafka's names and options.
+ The broker works with Apache Kafka clients. The tools have Kafka's names and options.
  The service is not started by the installation: systemctl enable --now milena
 END
 dpkg-deb --root-owner-group --build "$root" "$target/milena_${version}_$architecture.deb" > /dev/null

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Prints what the program `milena` is built of, as a CycloneDX document.
+"""Prints the software bill of materials of a package as a CycloneDX document.
 
-Usage: sbom.py PACKAGE, in the repository
+Usage: sbom.py PACKAGE, run from the repository
 """
 
 import json
@@ -10,7 +10,7 @@ import sys
 
 
 def dependencies(package: str) -> list[tuple[str, str, str]]:
-    """Name, version and licence of every crate that the package is built of."""
+    """Returns the name, version and licence of every crate that the package depends on."""
     arguments = ["cargo", "tree", "--locked", "--package", package, "--edges", "normal,build"]
     arguments += ["--prefix", "none", "--format", "{p}|{l}"]
     text = subprocess.run(arguments, check=True, capture_output=True, text=True).stdout
@@ -23,7 +23,7 @@ def dependencies(package: str) -> list[tuple[str, str, str]]:
 
 
 def component(name: str, version: str, licence: str) -> dict[str, object]:
-    """A crate as CycloneDX has it."""
+    """Returns the CycloneDX component for a crate."""
     described: dict[str, object] = {"type": "library", "name": name, "version": version}
     described["purl"] = f"pkg:cargo/{name}@{version}"
     if licence:

@@ -1,4 +1,4 @@
-//! Logins by OAUTHBEARER, step by step. An identity provider on loopback signs the tokens.
+//! Tests each step of OAUTHBEARER authentication. An identity provider on loopback signs the tokens.
 
 use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +15,7 @@ use crate::authentication::{SASL_AUTHENTICATION_FAILED, ask, authenticate, hands
 const REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
-/// A broker with a listener that asks for an access token.
+/// Starts a broker with a listener that requires an access token.
 fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
@@ -51,14 +51,14 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// Pitfall 47: the client reads the reason, and acknowledges it.
+/// Pitfall 47: the client reads the error and acknowledges it.
 #[test]
 fn a_refused_token_ends_in_an_error_that_says_so() {
     let provider = IdentityProvider::start().unwrap();
     let (_broker, address) = start_with(&provider);
-    let stranger = IdentityProvider::start().unwrap();
+    let other_provider = IdentityProvider::start().unwrap();
     for (token, reason) in [
-        (stranger.token(&json!({})), "a wrong key"),
+        (other_provider.token(&json!({})), "a wrong key"),
         (provider.token(&json!({"exp": now() - 60, "iat": now() - 600})), "expired"),
         (provider.token(&json!({"aud": "others"})), "another audience"),
         (provider.token(&json!({"iss": "https://others"})), "another issuer"),
@@ -68,8 +68,8 @@ fn a_refused_token_ends_in_an_error_that_says_so() {
         (Ok("eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OX0.".to_owned()), "unsigned"),
     ] {
         let mut stream = frame::connect(&address).unwrap();
-        let refused = show(&mut stream, &token.unwrap());
-        assert_eq!((refused.error_code, &*refused.auth_bytes), (0, REFUSED), "{reason}");
+        let rejected = show(&mut stream, &token.unwrap());
+        assert_eq!((rejected.error_code, &*rejected.auth_bytes), (0, REFUSED), "{reason}");
         let ended = authenticate(&mut stream, b"\x01").unwrap();
         let message = ended.error_message.unwrap_or_default();
         assert_eq!(
@@ -77,7 +77,7 @@ fn a_refused_token_ends_in_an_error_that_says_so() {
             (SASL_AUTHENTICATION_FAILED, REFUSED),
             "{reason}"
         );
-        assert!(ask(&mut stream).is_err(), "the connection has ended: {reason}");
+        assert!(ask(&mut stream).is_err(), "the connection must be closed: {reason}");
     }
     let mut stream = frame::connect(&address).unwrap();
     handshake(&mut stream, 1, "OAUTHBEARER").unwrap();
@@ -89,12 +89,12 @@ fn a_login_holds_as_long_as_its_token() {
     let provider = IdentityProvider::start().unwrap();
     let (_broker, address) = start_with(&provider);
     let mut stream = frame::connect(&address).unwrap();
-    let shown = show(&mut stream, &provider.token(&json!({})).unwrap());
-    assert!((590_000..=600_000).contains(&shown.session_lifetime_ms), "{shown:?}");
+    let response = show(&mut stream, &provider.token(&json!({})).unwrap());
+    assert!((590_000..=600_000).contains(&response.session_lifetime_ms), "{response:?}");
     assert_eq!(ask(&mut stream).unwrap(), 1);
     let other = provider.token(&json!({"sub": "bob"})).unwrap();
-    // Within a second of a login the broker refuses another.
-    eventually("a second login", PATIENCE, || {
+    // The broker rejects re-authentication within one second of the previous authentication.
+    eventually("re-authentication", PATIENCE, || {
         (handshake(&mut stream, 1, "OAUTHBEARER").unwrap() == 0).then_some(())
     });
     let changed =
@@ -102,12 +102,12 @@ fn a_login_holds_as_long_as_its_token() {
     let message = changed.error_message.unwrap_or_default();
     assert_eq!(message, "Cannot change principals during re-authentication from User.alice: User.bob");
     let mut short = frame::connect(&address).unwrap();
-    let shown = show(&mut short, &provider.token(&json!({"exp": now() + 3})).unwrap());
-    assert!((1..=3000).contains(&shown.session_lifetime_ms), "{shown:?}");
-    eventually("the end of the token", PATIENCE, || ask(&mut short).is_err().then_some(()));
+    let response = show(&mut short, &provider.token(&json!({"exp": now() + 3})).unwrap());
+    assert!((1..=3000).contains(&response.session_lifetime_ms), "{response:?}");
+    eventually("token expiry", PATIENCE, || ask(&mut short).is_err().then_some(()));
 }
 
-/// Apache Kafka refuses the first token of a new key, and reads the keys for the next one.
+/// Apache Kafka differs: it rejects the first token with a new key, and reloads the keys for the next token.
 #[test]
 fn a_new_key_is_read_for_the_first_token_and_an_unknown_one_once() {
     if Flavor::wanted() == Flavor::Kafka {
@@ -120,21 +120,21 @@ fn a_new_key_is_read_for_the_first_token_and_an_unknown_one_once() {
     assert!(log_in(&former));
     provider.change_key().unwrap();
     assert!(log_in(&provider.token(&json!({})).unwrap()), "the new key");
-    assert!(log_in(&former), "the former one is still published");
+    assert!(log_in(&former), "the old key is still published");
     let reads = provider.key_reads();
     assert_eq!(reads, 2);
-    let stranger = IdentityProvider::start().unwrap();
+    let other_provider = IdentityProvider::start().unwrap();
     for _ in 0..5 {
-        stranger.change_key().unwrap();
-        assert!(!log_in(&stranger.token(&json!({})).unwrap()));
+        other_provider.change_key().unwrap();
+        assert!(!log_in(&other_provider.token(&json!({})).unwrap()));
     }
-    assert_eq!(provider.key_reads(), reads, "unknown keys ask once a minute");
+    assert_eq!(provider.key_reads(), reads, "unknown keys trigger at most one reload per minute");
 }
 
 #[test]
 fn unsigned_tokens_are_accepted_where_somebody_asks_for_them() {
     let handler = format!("{PACKAGE}.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler");
-    // Apache Kafka wants a user for itself.
+    // Apache Kafka requires a subject for the broker itself.
     let options = "unsecuredLoginStringClaim_sub=\"broker\" unsecuredValidatorRequiredScope=\"write\"";
     let jaas = format!("{PACKAGE}.OAuthBearerLoginModule required {options};");
     let (_broker, address) = start(&[
@@ -151,6 +151,6 @@ fn unsigned_tokens_are_accepted_where_somebody_asks_for_them() {
     assert_eq!(&*show(&mut stream, &token(&claims)).auth_bytes, b"");
     assert_eq!(ask(&mut stream).unwrap(), 1);
     let claims = json!({"sub": "alice", "exp": now() + 60, "scope": ["read"]});
-    let refused = show(&mut frame::connect(&address).unwrap(), &token(&claims));
-    assert_eq!(&*refused.auth_bytes, br#"{"status":"insufficient_scope", "scope":"[write]"}"#);
+    let rejected = show(&mut frame::connect(&address).unwrap(), &token(&claims));
+    assert_eq!(&*rejected.auth_bytes, br#"{"status":"insufficient_scope", "scope":"[write]"}"#);
 }

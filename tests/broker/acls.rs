@@ -1,4 +1,4 @@
-//! Every request with a permission and without: refused as by Apache Kafka's authorizer, in the same words.
+//! Sends every request with and without each permission. Rejections must match those of Apache Kafka's authorizer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ mod calls;
 mod modern_groups;
 mod visibility;
 
-/// Kafka's numbers of resources and operations.
+/// Kafka's codes for resource types and operations.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
@@ -36,7 +36,7 @@ const ALTER_CONFIGS: i8 = 11;
 const CREATE_TOKENS: i8 = 13;
 const DESCRIBE_TOKENS: i8 = 14;
 
-/// APIs that need no permission. Whether a token is renewed or expired depends on its owner and renewers.
+/// APIs that need no ACL. Renewing or expiring a token is authorized by the token's owner and renewers.
 const OPEN: [i16; 5] = [
     ApiVersionsRequest::KEY,
     SaslHandshakeRequest::KEY,
@@ -45,12 +45,12 @@ const OPEN: [i16; 5] = [
     ExpireDelegationTokenRequest::KEY,
 ];
 
-/// The codes of refusals: topic, group, cluster, transactional id, delegation token.
+/// The authorization error codes for topic, group, cluster, transactional id and delegation token.
 const REFUSALS: [&str; 5] =
     ["error_code: 29", "error_code: 30", "error_code: 31", "error_code: 53", "error_code: 65"];
-/// The code of a request that the broker failed to forward.
+/// The error code of a request that the broker failed to forward.
 const NOT_CONTROLLER: &str = "error_code: 41";
-/// The topics of coordinators on one broker.
+/// Settings that let the coordinators' internal topics work with one broker.
 const ONE_REPLICA: &[(&str, &str)] = &[
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
@@ -58,14 +58,14 @@ const ONE_REPLICA: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
-/// What differs between two answers that mean the same.
+/// Fields that may differ between two equivalent responses.
 const VOLATILE: [&str; 13] = [
     "throttle_time_ms",
     "controller_id",
     "brokers",
     "host: ",
     "port: ",
-    // Apache Kafka shows its own insides in some messages.
+    // Apache Kafka includes internal details in some messages.
     "error_message",
     "connectionId",
     "session=",
@@ -85,14 +85,14 @@ struct Call {
     key: i16,
     newest: i16,
     is_at_controller: bool,
-    /// A name that the answer leaves out, instead of a refusal.
+    /// For list APIs: a name that the response omits when unauthorized, instead of returning an error.
     listed: Option<&'static str>,
     ask: Ask,
 }
 
 impl Call {
-    fn up_to(self, newest: i16) -> Self {
-        Self { newest, ..self }
+    fn up_to(self, max_version: i16) -> Self {
+        Self { newest: max_version, ..self }
     }
 
     fn at_controller(self) -> Self {
@@ -103,11 +103,11 @@ impl Call {
         Self { listed: Some(name), ..self }
     }
 
-    fn is_refused(&self, answer: &str) -> bool {
-        // A new topic whose configuration is hidden was still created.
-        let answer = answer.replace("topic_config_error_code", "");
+    fn is_refused(&self, response: &str) -> bool {
+        // Ignore the config error: the topic is created even if the client may not describe its configuration.
+        let response = response.replace("topic_config_error_code", "");
         self.listed
-            .map_or_else(|| REFUSALS.iter().any(|code| answer.contains(code)), |name| !answer.contains(name))
+            .map_or_else(|| REFUSALS.iter().any(|code| response.contains(code)), |name| !response.contains(name))
     }
 }
 
@@ -115,13 +115,13 @@ fn call<R: Request + Clone + Send + Sync + 'static>(needs: &[Need], request: R) 
 where
     R::Response: std::fmt::Debug + Send,
 {
-    let ask = move |connection: Connection, newest| -> BoxFuture<'static, String> {
+    let send = move |connection: Connection, max_version| -> BoxFuture<'static, String> {
         let request = request.clone();
         Box::pin(async move {
             format!(
                 "{:?}",
                 connection
-                    .send_up_to(newest, &request)
+                    .send_up_to(max_version, &request)
                     .await
                     .unwrap_or_else(|error| panic!("{}: {error}", R::NAME))
             )
@@ -134,11 +134,11 @@ where
         newest: i16::MAX,
         is_at_controller: false,
         listed: None,
-        ask: Box::new(ask),
+        ask: Box::new(send),
     }
 }
 
-/// Alice may do this.
+/// Returns an ACL that gives alice this permission.
 fn rule((kind, operation, name): Need) -> AclCreation {
     AclCreation {
         resource_type: kind,
@@ -151,7 +151,7 @@ fn rule((kind, operation, name): Need) -> AclCreation {
     }
 }
 
-/// Every rule about a resource of this name.
+/// Returns a filter for all ACLs on resources with this name, or on all resources for `None`.
 fn all_rules(name: Option<&str>) -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: 1,
@@ -164,16 +164,16 @@ fn all_rules(name: Option<&str>) -> DeleteAclsFilter {
     }
 }
 
-/// The nodes that are asked.
+/// The arrangement of the nodes under test.
 #[derive(Debug, Clone, Copy)]
 enum Layout {
     Combined(Flavor),
-    /// Our broker, which forwards to our controller in another process.
+    /// A Milena broker that forwards to a Milena controller in another process.
     Apart,
 }
 
 impl Layout {
-    /// Starts nodes that take logins at these addresses. Returns them, and the address that needs no login.
+    /// Starts nodes with SASL listeners at these addresses. Returns the nodes and the address that needs no authentication.
     fn start(self, login: &str, inner: &str) -> (Box<dyn Send + Sync>, String) {
         let jaas = format!("{} required user_alice=\"a\" user_carol=\"a\";", Mechanism::Plain.login_module());
         let settings = [
@@ -189,12 +189,12 @@ impl Layout {
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:ANONYMOUS"),
         ];
-        let of_broker = |plain: &str| format!("PLAINTEXT://{plain},LOGIN://{login}");
-        let of_controller = |plain: &str| format!("CONTROLLER://{plain},INNER://{inner}");
+        let broker_listeners = |plain: &str| format!("PLAINTEXT://{plain},LOGIN://{login}");
+        let controller_listeners = |plain: &str| format!("CONTROLLER://{plain},INNER://{inner}");
         match self {
             Self::Combined(flavor) => {
-                let advertised = of_broker("{client}");
-                let listeners = format!("{advertised},{}", of_controller("{controller}"));
+                let advertised = broker_listeners("{client}");
+                let listeners = format!("{advertised},{}", controller_listeners("{controller}"));
                 let own = [("listeners", &*listeners), ("advertised.listeners", &*advertised)];
                 let broker = TestBroker::start_with(flavor, &[&settings[..], &own].concat()).unwrap();
                 let bootstrap = broker.bootstrap();
@@ -205,11 +205,11 @@ impl Layout {
                 let mut cluster =
                     TestCluster::prepare(&nodes, &[&settings[..], ONE_REPLICA].concat()).unwrap();
                 let bootstrap = cluster.bootstrap();
-                let listeners = of_broker(&bootstrap);
+                let listeners = broker_listeners(&bootstrap);
                 cluster
                     .configure(1, &[("listeners", &listeners), ("advertised.listeners", &listeners)])
                     .unwrap();
-                let listeners = of_controller(&cluster.node(2).controller_address());
+                let listeners = controller_listeners(&cluster.node(2).controller_address());
                 cluster.configure(2, &[("listeners", &listeners)]).unwrap();
                 cluster.launch_all().unwrap();
                 cluster.await_all();
@@ -219,11 +219,11 @@ impl Layout {
     }
 }
 
-/// Nodes with a user that may do nothing, and their administrator, who needs no login.
+/// Running nodes, a user without permissions, and an administrator that needs no authentication.
 struct Stage {
     layout: Layout,
     _nodes: Box<dyn Send + Sync>,
-    /// At the broker, and at the controller.
+    /// Alice's connections to the broker and to the controller.
     alice: [Connection; 2],
     admin: Connection,
     there: Uuid,
@@ -233,13 +233,13 @@ impl Stage {
     async fn start(layout: Layout) -> Self {
         let [address, controller] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
         let (nodes, bootstrap) = layout.start(&address, &controller);
-        let dial = async |user: &str, address: &str| {
+        let connect = async |user: &str, address: &str| {
             let login = Login::new(Mechanism::Plain, user.to_owned(), "a".to_owned());
             let security = Security { login: Some(login), ..Security::default() };
             Connection::dial(address, Options { security, ..Options::default() }).await.unwrap()
         };
-        let alice = [dial("alice", &address).await, dial("alice", &controller).await];
-        dial("carol", &address).await.send(&CreateDelegationTokenRequest::default()).await.unwrap();
+        let alice = [connect("alice", &address).await, connect("alice", &controller).await];
+        connect("carol", &address).await.send(&CreateDelegationTokenRequest::default()).await.unwrap();
         let admin = Connection::dial(&bootstrap, Options::default()).await.unwrap();
         let topics = ["there", "doomed"].map(|name| create_topics::CreatableTopic {
             name: name.into(),
@@ -248,14 +248,14 @@ impl Stage {
             ..Default::default()
         });
         let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 10_000, validate_only: false };
-        let made = admin.send(&request).await.unwrap().topics;
-        let there = made.iter().find(|topic| topic.name == "there").unwrap().topic_id;
-        let stage = Self { layout, _nodes: nodes, alice, admin, there };
-        patiently(PATIENCE, || stage.use_coordinators()).await.unwrap();
-        stage
+        let created = admin.send(&request).await.unwrap().topics;
+        let there = created.iter().find(|topic| topic.name == "there").unwrap().topic_id;
+        let fixture = Self { layout, _nodes: nodes, alice, admin, there };
+        patiently(PATIENCE, || fixture.use_coordinators()).await.unwrap();
+        fixture
     }
 
-    /// Makes the transactional id `writer` and the group `listed`, and waits until all groups are loaded.
+    /// Creates the transactional id `writer` and the group `listed`, and waits until all groups are loaded.
     async fn use_coordinators(&self) -> Result<(), ClientError> {
         let find = FindCoordinatorRequest {
             key_type: 1,
@@ -270,60 +270,60 @@ impl Stage {
         admin.list_groups().await.map(drop)
     }
 
-    /// Gives alice exactly these permissions, and waits until the broker has them. The controller has them before.
+    /// Gives alice exactly these permissions and waits until the broker applies them. The controller applies them earlier.
     async fn allow(&self, needs: &[Need]) {
         self.admin.send(&DeleteAclsRequest { filters: vec![all_rules(None)] }).await.unwrap();
-        // Rules take effect in their order, so this one comes last.
-        let mark = AclCreation {
+        // ACLs take effect in order, so this marker ACL is created last.
+        let marker = AclCreation {
             resource_name: Uuid::new_v4().to_string().into(),
             ..rule((TRANSACTIONAL_ID, DESCRIBE, ""))
         };
-        let transactional_ids = vec![mark.resource_name.clone()];
-        let creations = needs.iter().copied().map(rule).chain([mark]).collect();
-        let answer = self.admin.send(&CreateAclsRequest { creations }).await.unwrap();
-        assert!(answer.results.iter().all(|result| result.error_code == 0), "{answer:?}");
+        let transactional_ids = vec![marker.resource_name.clone()];
+        let creations = needs.iter().copied().map(rule).chain([marker]).collect();
+        let response = self.admin.send(&CreateAclsRequest { creations }).await.unwrap();
+        assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
         let probe = call(&[], DescribeTransactionsRequest { transactional_ids });
-        assert!(!probe.is_refused(&self.ask_until(&probe, false)), "the rules do not take effect");
+        assert!(!probe.is_refused(&self.ask_until(&probe, false)), "the ACLs did not take effect");
     }
 
-    /// The first answer that is refused or is not, or else the last one.
-    fn ask_until(&self, call: &Call, is_refused: bool) -> String {
-        let ask = || (call.ask)(self.alice[usize::from(call.is_at_controller)].clone(), call.newest);
+    /// Repeats the call until it is rejected or accepted as expected, or until a timeout. Returns the last response.
+    fn ask_until(&self, call: &Call, expect_rejection: bool) -> String {
+        let send = || (call.ask)(self.alice[usize::from(call.is_at_controller)].clone(), call.newest);
         let (handle, mut last) = (tokio::runtime::Handle::current(), String::new());
         tokio::task::block_in_place(|| {
             within(PATIENCE / 10, || {
-                last = handle.block_on(ask());
-                (call.is_refused(&last) == is_refused).then_some(())
+                last = handle.block_on(send());
+                (call.is_refused(&last) == expect_rejection).then_some(())
             })
         });
         last
     }
 
-    /// Asks each call without each one of its permissions, then with all. Returns the refusals, and the wrong verdicts.
+    /// Sends each call once per missing permission, then with all permissions. Returns the rejections and the wrong outcomes.
     async fn judge(self) -> (BTreeMap<String, String>, Vec<String>) {
-        let (mut refusals, mut wrong) = (BTreeMap::new(), Vec::new());
+        let (mut rejections, mut wrong) = (BTreeMap::new(), Vec::new());
         for (at, call) in calls::calls(self.there).into_iter().enumerate() {
-            for lacking in call.needs.iter().map(Some).chain([None]) {
-                let given: Vec<_> =
-                    call.needs.iter().filter(|need| Some(*need) != lacking).copied().collect();
-                self.allow(&given).await;
-                // In this API Kafka reveals the id of a topic that it refuses.
+            for missing in call.needs.iter().map(Some).chain([None]) {
+                let granted: Vec<_> =
+                    call.needs.iter().filter(|need| Some(*need) != missing).copied().collect();
+                self.allow(&granted).await;
+                // In this API, Kafka reveals the topic id even when it rejects the topic.
                 let id =
                     if call.key == AlterShareGroupOffsetsRequest::KEY { Uuid::nil() } else { Uuid::max() };
-                let answer = self
-                    .ask_until(&call, lacking.is_some())
+                let response = self
+                    .ask_until(&call, missing.is_some())
                     .replace(&self.there.to_string(), &id.to_string());
-                let case = format!("{at:03} {} without {lacking:?}", call.name);
-                if call.is_refused(&answer) != lacking.is_some() || answer.contains(NOT_CONTROLLER) {
-                    wrong.push(format!("{:?}: {case}: {answer}", self.layout));
+                let case = format!("{at:03} {} without {missing:?}", call.name);
+                if call.is_refused(&response) != missing.is_some() || response.contains(NOT_CONTROLLER) {
+                    wrong.push(format!("{:?}: {case}: {response}", self.layout));
                 }
-                refusals.extend(lacking.map(|_| (case, steady(&answer))));
+                rejections.extend(missing.map(|_| (case, steady(&response))));
             }
         }
-        (refusals, wrong)
+        (rejections, wrong)
     }
 
-    /// Keys of the APIs that are served, and that the table lacks.
+    /// Returns the keys of the served APIs that are missing from the table.
     async fn untested(&self) -> BTreeSet<i16> {
         let mut keys = BTreeSet::new();
         for connection in &self.alice {
@@ -334,28 +334,28 @@ impl Stage {
     }
 }
 
-/// Without what may differ.
-fn steady(answer: &str) -> String {
-    let fields = answer.split(", ").filter(|field| !VOLATILE.iter().any(|name| field.contains(name)));
+/// Removes the fields that may differ between runs.
+fn steady(response: &str) -> String {
+    let fields = response.split(", ").filter(|field| !VOLATILE.iter().any(|name| field.contains(name)));
     fields.collect::<Vec<_>>().join(", ")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_needs_what_it_needs_in_kafka() {
-    let mut judged = Vec::new();
+    let mut tasks = Vec::new();
     for layout in [Layout::Combined(Flavor::Milena), Layout::Apart] {
-        let stage = Stage::start(layout).await;
-        assert_eq!(stage.untested().await, BTreeSet::new());
-        judged.push((layout, tokio::spawn(stage.judge())));
+        let fixture = Stage::start(layout).await;
+        assert_eq!(fixture.untested().await, BTreeSet::new());
+        tasks.push((layout, tokio::spawn(fixture.judge())));
     }
     let (theirs, mut wrong) = Stage::start(Layout::Combined(Flavor::Kafka)).await.judge().await;
-    for (layout, task) in judged {
+    for (layout, task) in tasks {
         let (ours, our_wrong) = task.await.unwrap();
         wrong.extend(our_wrong);
-        for (case, answer) in ours.iter().filter(|(case, answer)| **answer != theirs[*case]) {
-            wrong.push(format!("{layout:?}: {case}\n  ours:    {answer}\n  Kafka's: {}", theirs[case]));
+        for (case, response) in ours.iter().filter(|(case, response)| **response != theirs[*case]) {
+            wrong.push(format!("{layout:?}: {case}\n  ours:    {response}\n  Kafka's: {}", theirs[case]));
         }
     }
-    eprintln!("{} refusals compared", theirs.len());
+    eprintln!("{} rejections compared", theirs.len());
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }

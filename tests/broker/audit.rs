@@ -1,4 +1,4 @@
-//! The audit log names logins, denials, changes and uses, with the client behind each, and no secret.
+//! The audit log records authentications, denials, changes and uses, each with its client, and contains no secrets.
 
 use std::fs;
 use std::process::Command;
@@ -28,7 +28,7 @@ struct Stage {
 
 impl Stage {
     fn start() -> Self {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let [open, guarded, controller] = [(); 3].map(|()| format!("localhost:{}", free_port().unwrap()));
         let class = "org.apache.kafka.common.security.plain.PlainLoginModule";
         let settings = [
@@ -42,17 +42,17 @@ impl Stage {
             format!("listener.name.login.plain.sasl.jaas.config={class} required user_alice=\"{PASSWORD}\";"),
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
             "super.users=User:ANONYMOUS".to_owned(),
-            format!("log.dirs={}", folder.path().join("data").display()),
+            format!("log.dirs={}", dir.path().join("data").display()),
         ];
         let mut command = Command::new(paths::binary("milena-broker"));
         command.args(settings.iter().flat_map(|setting| ["--override", setting]));
         command.args(["--http-listen", "127.0.0.1:0", "--audit-exclude", "User:nobody; User:prober"]);
         command
-            .env("MILENA_AUDIT_LOG", folder.path().join("audit.log"))
+            .env("MILENA_AUDIT_LOG", dir.path().join("audit.log"))
             .env("MILENA_READY_LINE", "it serves");
         let mut process = Process::start(command).unwrap();
         process.line_with("it serves", PATIENCE);
-        Self { _process: process, folder, open, guarded }
+        Self { _process: process, folder: dir, open, guarded }
     }
 
     fn options(password: &str) -> Options {
@@ -69,7 +69,7 @@ impl Stage {
         fs::read_to_string(self.folder.path().join("audit.log")).unwrap()
     }
 
-    /// Each line without what differs from run to run.
+    /// Returns the lines without the fields that differ between runs.
     fn lines(&self) -> Vec<String> {
         let line = |line: &str| {
             let mut line: Value = serde_json::from_str(line).unwrap();
@@ -84,10 +84,10 @@ impl Stage {
     }
 
     /// Waits for a line with these fields.
-    fn expect(&self, wanted: &str) {
-        let found = || self.lines().iter().any(|line| line == wanted).then_some(());
+    fn expect(&self, expected: &str) {
+        let found = || self.lines().iter().any(|line| line == expected).then_some(());
         if milena_tests::within(PATIENCE, found).is_none() {
-            panic!("no line {wanted}\nin {:#?}", self.lines());
+            panic!("no line {expected}\nin {:#?}", self.lines());
         }
     }
 }
@@ -103,7 +103,7 @@ async fn prepare(admin: &Connection) {
         .send(&CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() })
         .await
         .unwrap();
-    let rule = |operation, permission_type| AclCreation {
+    let acl = |operation, permission_type| AclCreation {
         resource_type: 2,
         resource_name: "ord".into(),
         resource_pattern_type: 4,
@@ -112,8 +112,8 @@ async fn prepare(admin: &Connection) {
         operation,
         permission_type,
     };
-    // She may write, and must not delete.
-    admin.send(&CreateAclsRequest { creations: vec![rule(4, 3), rule(6, 2)] }).await.unwrap();
+    // Alice is allowed to write but not to delete.
+    admin.send(&CreateAclsRequest { creations: vec![acl(4, 3), acl(6, 2)] }).await.unwrap();
     let upsertions = vec![ScramCredentialUpsertion {
         name: "bob".into(),
         mechanism: 1,
@@ -126,28 +126,28 @@ async fn prepare(admin: &Connection) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn audit_log_names_each_login_denial_change_and_use() {
-    let stage = Stage::start();
-    let admin = Connection::dial(&stage.open, Options::default()).await.unwrap();
+    let fixture = Stage::start();
+    let admin = Connection::dial(&fixture.open, Options::default()).await.unwrap();
     prepare(&admin).await;
-    let rules = "Allow User:alice from * to Write on Topic Prefixed:ord,Deny User:alice from * to Delete on Topic Prefixed:ord";
-    stage.expect("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateTopics resources=[Topic:orders]");
-    stage.expect(&format!("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateAcls resources=[{rules}]"));
-    stage.expect("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=AlterUserScramCredentials resources=[User:bob]");
+    let acls = "Allow User:alice from * to Write on Topic Prefixed:ord,Deny User:alice from * to Delete on Topic Prefixed:ord";
+    fixture.expect("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateTopics resources=[Topic:orders]");
+    fixture.expect(&format!("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateAcls resources=[{acls}]"));
+    fixture.expect("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=AlterUserScramCredentials resources=[User:bob]");
 
-    let alice = Connection::dial(&stage.guarded, Stage::options(PASSWORD)).await.unwrap();
-    stage.expect("client_id=shop event=login listener=LOGIN principal=User:alice");
+    let alice = Connection::dial(&fixture.guarded, Stage::options(PASSWORD)).await.unwrap();
+    fixture.expect("client_id=shop event=login listener=LOGIN principal=User:alice");
     let topics = vec![delete_topics::DeleteTopicState { name: Some("orders".into()), ..Default::default() }];
     alice.send(&DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() }).await.unwrap();
-    stage.expect(
+    fixture.expect(
         "client_id=shop event=denied listener=LOGIN operation=Delete principal=User:alice request=DeleteTopics \
          resources=[Topic:orders] rule=Deny User:alice from * to Delete on Topic Prefixed:ord",
     );
-    stage.expect(
+    fixture.expect(
         "client_id=shop errors=[TOPIC_AUTHORIZATION_FAILED] event=change listener=LOGIN principal=User:alice \
          request=DeleteTopics resources=[Topic:orders]",
     );
 
-    let admin = Arc::new(Admin::new([stage.guarded.clone()], Stage::options(PASSWORD)));
+    let admin = Arc::new(Admin::new([fixture.guarded.clone()], Stage::options(PASSWORD)));
     let producer = Producer::new(admin, ProducerOptions::default());
     for _ in 0..2 {
         let record =
@@ -155,10 +155,10 @@ async fn audit_log_names_each_login_denial_change_and_use() {
         producer.send(record).await.unwrap().outcome().await.unwrap();
     }
     let used = "client_id=shop event=use listener=LOGIN operation=Write principal=User:alice resources=[Topic:orders]";
-    stage.expect(used);
-    assert_eq!(stage.lines().iter().filter(|line| *line == used).count(), 1);
+    fixture.expect(used);
+    assert_eq!(fixture.lines().iter().filter(|line| *line == used).count(), 1);
 
-    assert!(Connection::dial(&stage.guarded, Stage::options("wrong")).await.is_err());
-    stage.expect("client_id=shop event=login failed listener=LOGIN principal=User:alice");
-    assert!(!stage.text().contains(PASSWORD) && !stage.text().contains("wrong"), "{}", stage.text());
+    assert!(Connection::dial(&fixture.guarded, Stage::options("wrong")).await.is_err());
+    fixture.expect("client_id=shop event=login failed listener=LOGIN principal=User:alice");
+    assert!(!fixture.text().contains(PASSWORD) && !fixture.text().contains("wrong"), "{}", fixture.text());
 }

@@ -1,4 +1,4 @@
-//! What a connection may do before, during and after a login.
+//! Tests which requests a connection may send before, during and after SASL authentication.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -26,7 +26,7 @@ pub(crate) const SASL_AUTHENTICATION_FAILED: i16 = 58;
 const ALICE: &[u8] = b"\0alice\0secret";
 const BOB: &[u8] = b"\0bob\0secret";
 
-/// A broker with a listener that asks for a login by PLAIN.
+/// Starts a broker with a listener that requires SASL PLAIN.
 pub(crate) fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
@@ -46,7 +46,7 @@ pub(crate) fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
 
 pub(crate) fn handshake(stream: &mut TcpStream, version: i16, mechanism: &str) -> io::Result<i16> {
     let request = SaslHandshakeRequest { mechanism: mechanism.into() };
-    frame::exchange(stream, version, &request).map(|answer| answer.error_code)
+    frame::exchange(stream, version, &request).map(|response| response.error_code)
 }
 
 pub(crate) fn authenticate(stream: &mut TcpStream, message: &[u8]) -> io::Result<SaslAuthenticateResponse> {
@@ -55,7 +55,7 @@ pub(crate) fn authenticate(stream: &mut TcpStream, message: &[u8]) -> io::Result
 
 pub(crate) fn ask(stream: &mut TcpStream) -> io::Result<usize> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-    frame::exchange(stream, 12, &request).map(|answer| answer.brokers.len())
+    frame::exchange(stream, 12, &request).map(|response| response.brokers.len())
 }
 
 pub(crate) fn log_in(address: &str) -> TcpStream {
@@ -69,18 +69,18 @@ pub(crate) fn log_in(address: &str) -> TcpStream {
 fn nothing_but_a_login_is_answered_first() {
     let (_broker, address) = start(&[]);
     let mut early = frame::connect(&address).unwrap();
-    assert!(ask(&mut early).is_err(), "metadata before the login");
+    assert!(ask(&mut early).is_err(), "metadata before authentication");
     let mut unprepared = frame::connect(&address).unwrap();
     assert!(
-        authenticate(&mut unprepared, ALICE).map_or(true, |answer| answer.error_code == ILLEGAL_SASL_STATE)
+        authenticate(&mut unprepared, ALICE).map_or(true, |response| response.error_code == ILLEGAL_SASL_STATE)
     );
     let mut other = frame::connect(&address).unwrap();
     assert_eq!(handshake(&mut other, 1, "SCRAM-SHA-256").unwrap(), UNSUPPORTED_SASL_MECHANISM);
-    assert!(handshake(&mut other, 1, "PLAIN").is_err(), "the connection has ended");
+    assert!(handshake(&mut other, 1, "PLAIN").is_err(), "the connection must be closed");
     let mut wrong = frame::connect(&address).unwrap();
     handshake(&mut wrong, 1, "PLAIN").unwrap();
     assert_eq!(authenticate(&mut wrong, b"\0alice\0wrong").unwrap().error_code, SASL_AUTHENTICATION_FAILED);
-    assert!(ask(&mut wrong).is_err(), "the connection has ended");
+    assert!(ask(&mut wrong).is_err(), "the connection must be closed");
     assert_eq!(ask(&mut log_in(&address)).unwrap(), 1);
 }
 
@@ -108,30 +108,30 @@ fn a_stranger_gets_little_memory_and_one_line_of_the_log() {
     if broker.flavor() == Flavor::Milena {
         broker.stop();
         let lines = broker.process().lines();
-        let of_strangers = lines.iter().filter(|line| ports.iter().any(|port| line.contains(port)));
-        assert_eq!(of_strangers.count(), STRANGERS, "{lines:#?}");
+        let client_lines = lines.iter().filter(|line| ports.iter().any(|port| line.contains(port)));
+        assert_eq!(client_lines.count(), STRANGERS, "{lines:#?}");
     }
 }
 
-/// Pitfall 41: messages of the mechanism follow version 0 with nothing but their size before them.
+/// Pitfall 41: after SaslHandshake version 0, SASL messages have only a size prefix and no request header.
 #[test]
 fn older_clients_send_bare_messages() {
     let (_broker, address) = start(&[]);
     let mut stream = frame::connect(&address).unwrap();
     assert_eq!(handshake(&mut stream, 0, "PLAIN").unwrap(), 0);
-    let say = |stream: &mut TcpStream, message: &[u8]| {
+    let send = |stream: &mut TcpStream, message: &[u8]| {
         stream.write_all(&i32::try_from(message.len()).unwrap().to_be_bytes()).unwrap();
         stream.write_all(message).unwrap();
     };
-    say(&mut stream, ALICE);
+    send(&mut stream, ALICE);
     assert_eq!(frame::read_frame(&mut stream).unwrap(), Bytes::new());
     assert_eq!(ask(&mut stream).unwrap(), 1);
     let mut wrong = frame::connect(&address).unwrap();
     handshake(&mut wrong, 0, "PLAIN").unwrap();
-    say(&mut wrong, b"\0alice\0wrong");
-    let mut answer = Vec::new();
-    wrong.read_to_end(&mut answer).unwrap();
-    assert_eq!(answer, b"", "a failure has no answer");
+    send(&mut wrong, b"\0alice\0wrong");
+    let mut response = Vec::new();
+    wrong.read_to_end(&mut response).unwrap();
+    assert_eq!(response, b"", "a failed authentication gets no response");
 }
 
 #[test]
@@ -143,19 +143,19 @@ fn a_login_is_renewed_on_its_connection_or_ends_it() {
     let (mut left, mut changed) = (log_in(&address), log_in(&address));
     for (stream, user, code) in [(&mut renewed, ALICE, 0), (&mut changed, BOB, SASL_AUTHENTICATION_FAILED)] {
         assert_eq!(ask(stream).unwrap(), 1);
-        // Within a second of a login the broker refuses another.
-        eventually("a second login", PATIENCE, || {
+        // The broker rejects re-authentication within one second of the previous authentication.
+        eventually("re-authentication", PATIENCE, || {
             let code = handshake(stream, 1, "PLAIN").unwrap();
             assert!([0, ILLEGAL_SASL_STATE].contains(&code), "{code}");
             (code == 0).then_some(())
         });
         assert_eq!(authenticate(stream, user).unwrap().error_code, code);
     }
-    eventually("the end of a login that nobody renewed", PATIENCE, || ask(&mut left).is_err().then_some(()));
+    eventually("expiry of the session that was not renewed", PATIENCE, || ask(&mut left).is_err().then_some(()));
     assert!(ask(&mut changed).is_err(), "another user");
 }
 
-/// A producer that asks for no answer learns of a refusal from the end of its connection.
+/// With `acks=0`, the broker reports a rejection by closing the connection.
 #[test]
 fn records_without_an_answer_go_where_they_may() {
     let (broker, address) = start(&[
@@ -172,7 +172,7 @@ fn records_without_an_answer_go_where_they_may() {
     });
     let request = CreateTopicsRequest { topics: created.into(), timeout_ms: 30_000, validate_only: false };
     frame::exchange(&mut admin, 7, &request).unwrap();
-    let rule = AclCreation {
+    let acl = AclCreation {
         resource_type: 2,
         resource_name: "allowed".into(),
         resource_pattern_type: 3,
@@ -181,7 +181,7 @@ fn records_without_an_answer_go_where_they_may() {
         operation: 4,
         permission_type: 3,
     };
-    frame::exchange(&mut admin, 3, &CreateAclsRequest { creations: vec![rule] }).unwrap();
+    frame::exchange(&mut admin, 3, &CreateAclsRequest { creations: vec![acl] }).unwrap();
     let topic_data = topics.map(|name| {
         let records = Some(Records::Bytes(mk_batch(0, 1, Compression::None).into_bytes()));
         let partition_data = vec![PartitionProduceData { index: 0, records }];
@@ -197,9 +197,9 @@ fn records_without_an_answer_go_where_they_may() {
     eventually("the allowed record", PATIENCE, || {
         let mut alice = log_in(&address);
         alice.write_all(&frame::request_bytes(1, 9, &produce)).unwrap();
-        let mut answer = Vec::new();
-        alice.read_to_end(&mut answer).unwrap();
-        assert_eq!(answer, b"", "no answer but the end");
+        let mut response = Vec::new();
+        alice.read_to_end(&mut response).unwrap();
+        assert_eq!(response, b"", "the connection must close without a response");
         (end("allowed") > 0).then_some(())
     });
     assert_eq!(end("refused"), 0);

@@ -1,5 +1,5 @@
-//! Configurations as a client meets them that knows every field: what is listed, replaced as a whole, and refused. Runs
-//! against Apache Kafka too (`MILENA_TEST_BROKER=kafka`).
+//! Tests the config APIs with raw requests: listing, full replacement and rejection. Also runs against Apache Kafka
+//! (`MILENA_TEST_BROKER=kafka`).
 
 use std::net::TcpStream;
 
@@ -40,7 +40,7 @@ type Replacement<'a> = (i8, &'a str, &'a [(&'a str, Option<&'a str>)]);
 struct Client(TcpStream);
 
 impl Client {
-    /// A connection to a broker that has the topic.
+    /// Connects to the broker and creates the topic.
     fn new(broker: &TestBroker) -> Self {
         let mut client = Self(frame::connect(&broker.bootstrap()).unwrap());
         let topic = CreatableTopic {
@@ -73,7 +73,7 @@ impl Client {
         self.call(1, &request).responses[0].error_code.into()
     }
 
-    /// Produces one record of so many bytes.
+    /// Produces one record with a value of `bytes` bytes.
     fn produce(&mut self, bytes: usize) -> ErrorCode {
         let mut batch = BatchBuilder::default();
         batch.push(NewRecord { value: Some(&vec![b'x'; bytes]), ..NewRecord::default() });
@@ -85,7 +85,7 @@ impl Client {
         self.call(9, &request).responses[0].partition_responses[0].error_code.into()
     }
 
-    /// Replaces the values of resources; yields the error of each, sorted.
+    /// Replaces all configs of the resources. Returns the error code of each resource, sorted.
     fn replace(
         &mut self,
         version: i16,
@@ -112,7 +112,7 @@ impl Client {
         errors
     }
 
-    /// The values set on the topic itself.
+    /// Returns the configs that are set on the topic itself.
     fn topic_values(&mut self) -> Vec<(String, String)> {
         let resource = DescribeConfigsResource {
             resource_type: TOPICS,
@@ -128,7 +128,7 @@ impl Client {
         set
     }
 
-    /// The value in effect of a key and its source, then name, value and source of each synonym.
+    /// Returns the effective entry for a key, and its synonyms.
     fn describe(&mut self, resource_type: i8, resource_name: &str, key: &str) -> (Known, Vec<Known>) {
         self.try_describe(resource_type, resource_name, key).unwrap()
     }
@@ -150,15 +150,15 @@ impl Client {
             ..Default::default()
         };
         let found = self.call(4, &request).results.remove(0).configs.pop()?;
-        let known = |name: &str, value: Option<&str>, source| {
+        let entry = |name: &str, value: Option<&str>, source| {
             (name.to_owned(), value.unwrap_or_default().to_owned(), source)
         };
-        let synonyms = found.synonyms.iter().map(|s| known(&s.name, s.value.as_deref(), s.source));
+        let synonyms = found.synonyms.iter().map(|s| entry(&s.name, s.value.as_deref(), s.source));
         let synonyms = synonyms.collect();
-        Some((known(&found.name, found.value.as_deref(), found.config_source), synonyms))
+        Some((entry(&found.name, found.value.as_deref(), found.config_source), synonyms))
     }
 
-    /// Type and name of each resource of these types, sorted.
+    /// Returns the type and name of each resource of these types, sorted.
     fn list(&mut self, version: i16, resource_types: &[i8]) -> Result<Vec<(i8, String)>, ErrorCode> {
         let request = ListConfigResourcesRequest { resource_types: resource_types.to_vec() };
         let response = self.call(version, &request);
@@ -182,7 +182,7 @@ fn resources_are_listed_by_type() {
     let named = |kind, name: &str| (kind, name.to_owned());
     let (topic, node) = (named(TOPICS, TOPIC), named(BROKERS, "1"));
     let (metrics, group) = (named(CLIENT_METRICS, "latencies"), named(GROUPS, "trucks"));
-    // Apache Kafka publishes each kind of change by itself, some after the answer.
+    // Apache Kafka publishes each kind of change separately, sometimes after the response.
     eventually("the group and the subscription", PATIENCE, || {
         (client.list(1, &[GROUPS, CLIENT_METRICS]).unwrap() == [metrics.clone(), group.clone()]).then_some(())
     });
@@ -215,26 +215,26 @@ fn values_of_a_resource_are_replaced_as_a_whole() {
 fn dynamic_values_of_brokers_take_effect_and_are_described_with_their_source() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
-    let known = |name: &str, value: &str, source| (name.to_owned(), value.to_owned(), source);
-    let (size, of_topic) = ("message.max.bytes", "max.message.bytes");
-    let default = known(size, "1048588", DEFAULT);
+    let entry = |name: &str, value: &str, source| (name.to_owned(), value.to_owned(), source);
+    let (size, topic_key) = ("message.max.bytes", "max.message.bytes");
+    let default = entry(size, "1048588", DEFAULT);
     assert_eq!(client.describe(BROKERS, "1", size), (default.clone(), vec![default.clone()]));
 
     client.set(BROKERS, "", size, "2000");
-    let all = known(size, "2000", DYNAMIC_DEFAULT_BROKER);
+    let all = entry(size, "2000", DYNAMIC_DEFAULT_BROKER);
     eventually("the value of all brokers", PATIENCE, || {
         (client.describe(BROKERS, "1", size) == (all.clone(), vec![all.clone(), default.clone()]))
             .then_some(())
     });
     client.set(BROKERS, "1", size, "1000");
-    let own = known(size, "1000", DYNAMIC_BROKER);
+    let own = entry(size, "1000", DYNAMIC_BROKER);
     let layers = vec![own.clone(), all.clone(), default];
     eventually("the value of one broker", PATIENCE, || {
         (client.describe(BROKERS, "1", size) == (own.clone(), layers.clone())).then_some(())
     });
-    let topic = (known(of_topic, "1000", DYNAMIC_BROKER), layers);
+    let topic = (entry(topic_key, "1000", DYNAMIC_BROKER), layers);
     eventually("the default of a topic", PATIENCE, || {
-        (client.describe(TOPICS, TOPIC, of_topic) == topic).then_some(())
+        (client.describe(TOPICS, TOPIC, topic_key) == topic).then_some(())
     });
     assert_eq!(client.describe(BROKERS, "", size).0, all);
 
@@ -276,8 +276,8 @@ fn a_pool_of_threads_changes_in_steps() {
         let config = [("num.io.threads", Some(threads))];
         client.replace(2, false, &[(BROKERS, "1", &config)]).remove(0).2
     };
-    let refused = ErrorCode::InvalidRequest;
-    assert_eq!(["3", "17", "33", "16"].map(&mut resize), [refused, refused, refused, ErrorCode::None]);
+    let rejected = ErrorCode::InvalidRequest;
+    assert_eq!(["3", "17", "33", "16"].map(&mut resize), [rejected, rejected, rejected, ErrorCode::None]);
 }
 
 #[test]

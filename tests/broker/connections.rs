@@ -1,5 +1,5 @@
-//! Limits on connections: how many, from where, how fast, how long, and what they may cost. Runs against Apache Kafka too
-//! (`MILENA_TEST_BROKER=kafka`), but for what bounds memory.
+//! Tests connection limits: total count, count per IP, creation rate, idle time and memory. All tests except the memory tests
+//! also run against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -19,17 +19,17 @@ use milena_tests::{Flavor, TestBroker, eventually, frame};
 
 use crate::PATIENCE;
 
-/// How long to watch that a connection is not served.
+/// How long to wait to confirm that a connection gets no response.
 const SILENCE: Duration = Duration::from_millis(700);
 
-/// A connection that was served.
+/// Connects and checks that the broker responds to ApiVersions.
 fn served(address: &str) -> io::Result<TcpStream> {
     let mut stream = frame::connect(address)?;
     frame::exchange(&mut stream, 0, &ApiVersionsRequest::default())?;
     Ok(stream)
 }
 
-/// Waits until somebody new is served, after an end that the broker may not have seen yet.
+/// Retries until a new connection is served. The broker may not have noticed an earlier disconnect yet.
 fn served_at_last(address: &str) -> TcpStream {
     eventually("a connection that is served", PATIENCE, || served(address).ok())
 }
@@ -38,7 +38,7 @@ fn is_closed(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
     match stream.read(&mut [0]) {
         Ok(0) => true,
-        Ok(_) => panic!("an answer to nothing"),
+        Ok(_) => panic!("received data without a request"),
         Err(error) => !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),
     }
 }
@@ -51,8 +51,8 @@ fn set_of_brokers(stream: &mut TcpStream, key: &str, value: &str) {
         resources: vec![resource],
         ..IncrementalAlterConfigsRequest::default()
     };
-    let answer = frame::exchange(stream, 1, &request).unwrap();
-    assert_eq!(answer.responses[0].error_code, 0, "{:?}", answer.responses[0].error_message);
+    let response = frame::exchange(stream, 1, &request).unwrap();
+    assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0].error_message);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn address_has_no_more_connections_than_it_may() {
     served_at_last(&broker.bootstrap());
 }
 
-/// Broker-wide room is for the listener of the brokers first.
+/// The inter-broker listener has priority under the broker-wide connection limit.
 #[test]
 fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
     let internal = format!("127.0.0.1:{}", free_port().unwrap());
@@ -84,14 +84,14 @@ fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
     let mut waiting = frame::connect(&broker.bootstrap()).unwrap();
     waiting.write_all(&frame::request_bytes(1, 0, &ApiVersionsRequest::default())).unwrap();
     waiting.set_read_timeout(Some(SILENCE)).unwrap();
-    assert!(waiting.read(&mut [0]).is_err(), "there is no room");
-    // The first was used after the second.
+    assert!(waiting.read(&mut [0]).is_err(), "the connection limit is reached");
+    // Use the first connection, so that it is no longer the longest idle one.
     frame::exchange(&mut clients[0], 0, &ApiVersionsRequest::default()).unwrap();
 
     let _peers: Vec<_> = (0..2).map(|_| served(&internal).unwrap()).collect();
-    eventually("an end of the two that were idle longest", PATIENCE, || {
+    eventually("the two longest idle connections to close", PATIENCE, || {
         let closed: Vec<bool> = clients.iter_mut().map(is_closed).collect();
-        // Apache Kafka spreads them over threads, each of which knows only its own.
+        // Apache Kafka spreads connections over threads, and each thread considers only its own connections.
         (closed.iter().filter(|closed| **closed).count() == 2)
             .then_some(())
             .and_then(|()| (closed == [false, true, true] || broker.flavor() == Flavor::Kafka).then_some(()))
@@ -99,7 +99,7 @@ fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
     let mut third = frame::connect(&internal).unwrap();
     third.write_all(&frame::request_bytes(1, 0, &ApiVersionsRequest::default())).unwrap();
     third.set_read_timeout(Some(SILENCE)).unwrap();
-    assert!(third.read(&mut [0]).is_err(), "its own limit holds");
+    assert!(third.read(&mut [0]).is_err(), "the listener limit applies");
     drop(clients);
     waiting.set_read_timeout(Some(PATIENCE)).unwrap();
     frame::read_frame(&mut waiting).unwrap();
@@ -110,7 +110,7 @@ fn limits_change_while_the_broker_runs() {
     let broker = TestBroker::start().unwrap();
     let mut clients: Vec<_> = (0..4).map(|_| served_at_last(&broker.bootstrap())).collect();
     set_of_brokers(&mut clients[3], "max.connections", "1");
-    eventually("an end of what is too many", PATIENCE, || {
+    eventually("the excess connections to close", PATIENCE, || {
         (clients.iter_mut().filter_map(|client| is_closed(client).then_some(())).count() == 3).then_some(())
     });
     let mut left: Vec<_> =
@@ -138,7 +138,7 @@ fn connections_beyond_the_rate_wait() {
     eventually("as many connections in less time", PATIENCE, || (serve_45() < elapsed).then_some(()));
 }
 
-/// Nobody is idle for as long as a busy machine may keep this test from using its connection.
+/// The idle timeout is long, so that a busy machine cannot make the active connection look idle.
 #[test]
 fn idle_connections_are_closed() {
     let broker = TestBroker::start_with(Flavor::wanted(), &[("connections.max.idle.ms", "15000")]).unwrap();
@@ -146,13 +146,13 @@ fn idle_connections_are_closed() {
     let mut idle = served_at_last(&broker.bootstrap());
     let mut half = frame::connect(&broker.bootstrap()).unwrap();
     half.write_all(&[0, 0]).unwrap();
-    eventually("an end of those that are idle", PATIENCE, || {
+    eventually("the idle connections to close", PATIENCE, || {
         frame::exchange(&mut used, 0, &ApiVersionsRequest::default()).unwrap();
         (is_closed(&mut idle) && is_closed(&mut half)).then_some(())
     });
 }
 
-/// Idle ones, ones that stopped in the middle of a frame, and ones that wait for records.
+/// Covers idle connections, connections with a partial frame, and connections with a pending fetch.
 #[test]
 fn connections_that_wait_cost_little() {
     const OF_EACH: usize = 400;
@@ -180,9 +180,9 @@ fn connections_that_wait_cost_little() {
         let mut half = served(&broker.bootstrap()).unwrap();
         half.write_all(&[0, 0, 100]).unwrap();
         streams.push(half);
-        let mut parked = served(&broker.bootstrap()).unwrap();
-        parked.write_all(&frame::request_bytes(1, 11, &fetch)).unwrap();
-        streams.push(parked);
+        let mut fetching = served(&broker.bootstrap()).unwrap();
+        fetching.write_all(&frame::request_bytes(1, 11, &fetch)).unwrap();
+        streams.push(fetching);
     }
     frame::exchange(&mut client, 12, &MetadataRequest::default()).unwrap();
     let grown = broker.process().resident_bytes().saturating_sub(before);
@@ -190,7 +190,7 @@ fn connections_that_wait_cost_little() {
     assert!(each < BYTES_EACH_MAX, "a connection costs {each} bytes");
 }
 
-/// They hold all the memory for requests, and one of them the permission to go beyond it.
+/// The stalled senders hold all request memory, and one of them holds the permit to exceed the limit.
 #[test]
 fn senders_that_stall_give_way_to_others() {
     let broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
@@ -198,7 +198,7 @@ fn senders_that_stall_give_way_to_others() {
         .map(|_| {
             let mut stream = served_at_last(&broker.bootstrap());
             stream.write_all(&100_000_000_i32.to_be_bytes()).unwrap();
-            // The last of them waits for memory and does not take it all.
+            // The last sender waits for memory, so the broker does not read all of its data.
             stream.set_write_timeout(Some(SILENCE)).unwrap();
             stream.write_all(&vec![0; 20_000_000]).ok();
             stream
@@ -208,11 +208,11 @@ fn senders_that_stall_give_way_to_others() {
     let mut stream = served_at_last(&broker.bootstrap());
     stream.write_all(&produce_to_nobody(5_000_000)).unwrap();
     assert_refused(&mut stream);
-    assert!(started.elapsed() < Duration::from_secs(15), "the answer took {:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(15), "the response took {:?}", started.elapsed());
     drop(stalled);
 }
 
-/// The buffer of a request that was answered is given back, also where the next request has begun behind it.
+/// The buffer of a completed request is freed, even if it already contains the start of the next request.
 #[test]
 fn answered_requests_keep_no_memory() {
     const BYTES_EACH: usize = 50_000_000;
@@ -228,13 +228,13 @@ fn answered_requests_keep_no_memory() {
             stream
         })
         .collect();
-    eventually("memory to be given back", PATIENCE, || {
+    eventually("memory to be freed", PATIENCE, || {
         (broker.process().resident_bytes() < RESIDENT_BYTES_MAX).then_some(())
     });
     drop(streams);
 }
 
-/// Produces so many bytes to a topic that is not there.
+/// Encodes a Produce request with `bytes` bytes for a topic that does not exist.
 fn produce_to_nobody(bytes: usize) -> Vec<u8> {
     let records = Some(Records::Bytes(Bytes::from(vec![0; bytes])));
     let data = PartitionProduceData { index: 0, records };
@@ -244,8 +244,8 @@ fn produce_to_nobody(bytes: usize) -> Vec<u8> {
 }
 
 fn assert_refused(stream: &mut TcpStream) {
-    let answer = frame::read_frame(stream).unwrap();
-    let answer = frames::decode_response::<ProduceRequest>(answer, 9).unwrap();
-    let code = answer.responses[0].partition_responses[0].error_code;
+    let response = frame::read_frame(stream).unwrap();
+    let response = frames::decode_response::<ProduceRequest>(response, 9).unwrap();
+    let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(ErrorCode::from(code), ErrorCode::UnknownTopicOrPartition);
 }

@@ -1,5 +1,4 @@
-//! The controller listener as brokers see it: envelopes of forwarded requests. `MILENA_TEST_BROKER=kafka` asks Apache
-//! Kafka the same.
+//! Tests forwarded requests (Envelope) on the controller listener. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use bytes::Bytes;
 use milena_protocol::messages::client_data::DefaultPrincipalData;
@@ -40,9 +39,9 @@ fn ask(broker: &TestBroker, request: &EnvelopeRequest) -> EnvelopeResponse {
 #[test]
 fn a_forwarded_request_is_answered_inside_its_envelope() {
     let broker = TestBroker::start().unwrap();
-    let answer = ask(&broker, &envelope(bytes_of(7, &create("forwarded"))));
-    assert_eq!(answer.error_code, 0);
-    let response = answer.response_data.unwrap();
+    let envelope_response = ask(&broker, &envelope(bytes_of(7, &create("forwarded"))));
+    assert_eq!(envelope_response.error_code, 0);
+    let response = envelope_response.response_data.unwrap();
     assert_eq!(frames::correlation_id(&response), Ok(11));
     let response = frames::decode_response::<CreateTopicsRequest>(response, 7).unwrap();
     assert_eq!((&*response.topics[0].name, response.topics[0].error_code), ("forwarded", 0));
@@ -74,8 +73,8 @@ fn an_envelope_that_should_not_be_is_refused_as_a_whole() {
         ),
     ];
     for (request, code) in table {
-        let answer = ask(&broker, &request);
-        assert_eq!(ErrorCode::from(answer.error_code), code, "{request:?}");
+        let response = ask(&broker, &request);
+        assert_eq!(ErrorCode::from(response.error_code), code, "{request:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Killed in the middle of producing: what was acknowledged is there once, in order, and a torn tail is cut.
+//! Kills the broker during produce. Acknowledged records must be stored once and in order, and a partial write is truncated.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -13,13 +13,13 @@ use crate::PATIENCE;
 pub(crate) const TOPIC: &str = "ledger";
 pub(crate) const PARTITIONS: usize = 3;
 const RECORDS: usize = 30_000;
-/// The broker is killed when so many records have been acknowledged.
+/// The broker is killed when the number of acknowledged records reaches each of these values.
 const KILLED_AT: [usize; 3] = [2_000, 9_000, 17_000];
 
-/// Segments roll within what the tests write.
+/// A small segment size, so that segments roll during the tests.
 const SETTINGS: &[(&str, &str)] = &[("log.segment.bytes", "1048576")];
 
-/// What one line of the client says of a record: partition, offset and number.
+/// Maps partition and offset to the record number, as printed by the client.
 pub(crate) type Written = BTreeMap<(usize, u64), usize>;
 
 #[test]
@@ -35,13 +35,13 @@ fn acknowledged_records_outlive_kills_once_and_in_order() {
         broker.restart().unwrap();
     }
     writer.release();
-    let status = eventually("the end of the writer", PATIENCE, || writer.ended());
+    let status = eventually("the writer to exit", PATIENCE, || writer.ended());
     assert!(status.success(), "{:?}", writer.lines().last());
 
     let acknowledged = parse(&writer.lines().join("\n"));
-    assert_eq!(acknowledged.len(), RECORDS, "an offset was given twice");
+    assert_eq!(acknowledged.len(), RECORDS, "an offset was assigned twice");
     let stored = read(&broker);
-    assert_eq!(stored, acknowledged, "what is stored is what was acknowledged");
+    assert_eq!(stored, acknowledged, "the stored records must equal the acknowledged records");
     assert_in_order(&stored);
     broker.kill();
     dump::assert_readable(&broker);
@@ -62,7 +62,7 @@ fn torn_tail_is_cut_and_written_over() {
     broker.restart().unwrap();
     assert_eq!(read(&broker), first, "nothing acknowledged is lost");
     let second = write(&broker, 3_000);
-    assert!(second.keys().all(|place| !first.contains_key(place)), "an offset was given twice");
+    assert!(second.keys().all(|key| !first.contains_key(key)), "an offset was assigned twice");
     assert_eq!(read(&broker), first.into_iter().chain(second).collect());
     broker.kill();
     dump::assert_readable(&broker);
@@ -85,7 +85,7 @@ fn orderly_stop_leaves_what_kafka_reads() {
     assert_eq!(read(&broker), written);
 }
 
-/// Appends the first half of a batch, as a write that was cut short leaves it.
+/// Appends the start of a batch to simulate an interrupted write.
 fn tear(segment: &Path) {
     let bytes = fs::read(segment).unwrap();
     let Some(batch) = bytes.get(..bytes.len().min(80)).filter(|batch| !batch.is_empty()) else { return };

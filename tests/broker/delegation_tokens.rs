@@ -1,4 +1,4 @@
-//! Delegation tokens: who gets, sees, renews and ends them, and logs in by them.
+//! Tests creating, describing, renewing and expiring delegation tokens, and authenticating with them.
 
 use milena_client::security::jaas::Module;
 use milena_client::security::{Login, Mechanism};
@@ -16,7 +16,7 @@ use milena_tests::{Flavor, TestBroker, eventually};
 use crate::PATIENCE;
 
 const SCRAM: [&str; 2] = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
-/// Apache Kafka asks for an entry of each mechanism.
+/// Apache Kafka requires a JAAS entry for each mechanism.
 const MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
 const USER: i8 = 7;
 const CREATE_TOKENS: i8 = 13;
@@ -75,8 +75,8 @@ impl Stage {
     }
 
     fn log_in_by_new(&self, mechanism: &str, token: &CreateDelegationTokenResponse) -> Connection {
-        let log_in = async || self.log_in_by(mechanism, (&token.token_id, &token.hmac)).await;
-        wait_for("a login by a token", log_in, Result::is_ok).unwrap()
+        let connect = async || self.log_in_by(mechanism, (&token.token_id, &token.hmac)).await;
+        wait_for("authentication with a token", connect, Result::is_ok).unwrap()
     }
 
     async fn admin(&self) -> Connection {
@@ -84,11 +84,11 @@ impl Stage {
     }
 }
 
-/// Asks until the answer holds: Apache Kafka answers a change before its caches have it.
-fn wait_for<T>(what: &str, ask: impl AsyncFn() -> T, holds: impl Fn(&T) -> bool) -> T {
+/// Repeats the request until the response meets the condition. Apache Kafka responds to a change before it updates its caches.
+fn wait_for<T>(what: &str, request: impl AsyncFn() -> T, condition: impl Fn(&T) -> bool) -> T {
     let runtime = tokio::runtime::Handle::current();
-    let ask = || Some(runtime.block_on(ask())).filter(&holds);
-    tokio::task::block_in_place(|| eventually(what, PATIENCE, ask))
+    let request = || Some(runtime.block_on(request())).filter(&condition);
+    tokio::task::block_in_place(|| eventually(what, PATIENCE, request))
 }
 
 async fn create(connection: &Connection, owner: Option<&str>) -> CreateDelegationTokenResponse {
@@ -125,24 +125,24 @@ async fn describe(connection: &Connection, owners: Option<&[&str]>) -> Vec<Descr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_a_login_of_its_owner_while_it_lives() {
-    let stage = Stage::start(Flavor::wanted());
+    let fixture = Stage::start(Flavor::wanted());
     let (alice, bob, carol) =
-        (stage.log_in("alice").await, stage.log_in("bob").await, stage.log_in("carol").await);
+        (fixture.log_in("alice").await, fixture.log_in("bob").await, fixture.log_in("carol").await);
     let token = create(&alice, None).await;
     assert_eq!((token.error_code, &*token.principal_name), (0, "alice"));
     assert_eq!(token.max_timestamp_ms - token.issue_timestamp_ms, 7 * 24 * 60 * 60 * 1000);
     let (id, secret) = (&*token.token_id, &token.hmac);
     for mechanism in SCRAM {
-        let by_token = stage.log_in_by_new(mechanism, &token);
-        let refused = create(&by_token, None).await;
-        assert_eq!(refused.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code(), "{mechanism}");
-        assert_eq!(&*refused.principal_name, "alice");
-        let wrong = stage.log_in_by(mechanism, (id, &Bytes::from_static(b"wrong"))).await;
+        let by_token = fixture.log_in_by_new(mechanism, &token);
+        let rejected = create(&by_token, None).await;
+        assert_eq!(rejected.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code(), "{mechanism}");
+        assert_eq!(&*rejected.principal_name, "alice");
+        let wrong = fixture.log_in_by(mechanism, (id, &Bytes::from_static(b"wrong"))).await;
         assert!(wrong.unwrap_err().to_string().contains("SASL_AUTHENTICATION_FAILED"));
     }
-    let seen =
+    let listings =
         [describe(&alice, None).await, describe(&bob, None).await, describe(&bob, Some(&["alice"])).await];
-    for tokens in seen {
+    for tokens in listings {
         assert_eq!(tokens.iter().map(|token| &token.hmac).collect::<Vec<_>>(), [secret]);
     }
     assert!(describe(&carol, None).await.is_empty() && describe(&alice, Some(&["carol"])).await.is_empty());
@@ -154,22 +154,22 @@ async fn a_token_is_a_login_of_its_owner_while_it_lives() {
     assert_eq!(expire(&carol, secret, -1).await, ErrorCode::DelegationTokenOwnerMismatch);
     assert_eq!(expire(&alice, secret, -1).await, ErrorCode::None);
     let gone = |code: &ErrorCode| *code == ErrorCode::DelegationTokenNotFound;
-    wait_for("the end of the token", async || expire(&alice, secret, -1).await, gone);
-    wait_for("no login", async || stage.log_in_by(SCRAM[0], (id, secret)).await, Result::is_err).unwrap_err();
+    wait_for("token expiry", async || expire(&alice, secret, -1).await, gone);
+    wait_for("authentication to fail", async || fixture.log_in_by(SCRAM[0], (id, secret)).await, Result::is_err).unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_for_others_need_a_permission_and_all_need_a_login() {
-    let stage = Stage::start(Flavor::wanted());
-    let (admin, bob) = (stage.admin().await, stage.log_in("bob").await);
+    let fixture = Stage::start(Flavor::wanted());
+    let (admin, bob) = (fixture.admin().await, fixture.log_in("bob").await);
     let not_allowed = ErrorCode::DelegationTokenRequestNotAllowed;
     assert_eq!(ErrorCode::from(create(&admin, None).await.error_code), not_allowed, "in plain text");
     assert_eq!(renew(&admin, &Bytes::new()).await, (not_allowed, -1));
     assert_eq!(expire(&admin, &Bytes::new(), -1).await, not_allowed);
-    let refused = create(&bob, Some("alice")).await;
-    assert_eq!(refused.error_code, ErrorCode::DelegationTokenAuthorizationFailed.code());
-    assert_eq!((&*refused.principal_name, &*refused.token_requester_principal_name), ("alice", "bob"));
-    let rule = AclCreation {
+    let rejected = create(&bob, Some("alice")).await;
+    assert_eq!(rejected.error_code, ErrorCode::DelegationTokenAuthorizationFailed.code());
+    assert_eq!((&*rejected.principal_name, &*rejected.token_requester_principal_name), ("alice", "bob"));
+    let acl = AclCreation {
         resource_type: USER,
         resource_name: "User:alice".into(),
         resource_pattern_type: 3,
@@ -178,20 +178,20 @@ async fn tokens_for_others_need_a_permission_and_all_need_a_login() {
         operation: CREATE_TOKENS,
         permission_type: 3,
     };
-    admin.send(&CreateAclsRequest { creations: vec![rule] }).await.unwrap();
+    admin.send(&CreateAclsRequest { creations: vec![acl] }).await.unwrap();
     let token = wait_for(
         "a token for alice",
         async || create(&bob, Some("alice")).await,
         |token| token.error_code == 0,
     );
-    stage.log_in_by_new(SCRAM[1], &token);
+    fixture.log_in_by_new(SCRAM[1], &token);
     for version in 1..=3 {
         let request = CreateDelegationTokenRequest { max_lifetime_ms: 5000, ..Default::default() };
         let token = bob.send_at(version, &request).await.unwrap();
         assert_eq!((token.error_code, &*token.principal_name), (0, "bob"), "version {version}");
         let describe =
             async || bob.send_at(version, &DescribeDelegationTokenRequest { owners: None }).await.unwrap();
-        wait_for("the token", describe, |it| it.tokens.iter().any(|known| known.token_id == token.token_id));
+        wait_for("the token", describe, |it| it.tokens.iter().any(|entry| entry.token_id == token.token_id));
         let request = RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: -1 };
         let renewed = bob.send_at(version.min(2), &request).await.unwrap();
         assert_eq!((renewed.error_code, renewed.expiry_timestamp_ms), (0, token.max_timestamp_ms));
@@ -200,21 +200,21 @@ async fn tokens_for_others_need_a_permission_and_all_need_a_login() {
         renewers: vec![CreatableRenewers { principal_type: "Group".into(), principal_name: "x".into() }],
         ..Default::default()
     };
-    let refused = bob.send(&request).await.unwrap();
-    assert_eq!(refused.error_code, ErrorCode::InvalidPrincipalType.code());
+    let rejected = bob.send(&request).await.unwrap();
+    assert_eq!(rejected.error_code, ErrorCode::InvalidPrincipalType.code());
 }
 
-/// A cluster that goes from one to the other keeps its tokens, and their secrets.
+/// Tokens and their secrets stay valid when a cluster migrates in either direction.
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_of_apache_kafka_are_obeyed_and_ours_by_it() {
     for [from, to] in [[Flavor::Kafka, Flavor::Milena], [Flavor::Milena, Flavor::Kafka]] {
-        let mut stage = Stage::start(from);
-        let token = create(&stage.log_in("alice").await, None).await;
+        let mut fixture = Stage::start(from);
+        let token = create(&fixture.log_in("alice").await, None).await;
         assert_eq!(token.error_code, 0, "{from:?}");
-        stage.broker.stop();
-        stage.broker.restart_as(to).unwrap();
-        let connection = stage.log_in_by(SCRAM[0], (&token.token_id, &token.hmac)).await;
+        fixture.broker.stop();
+        fixture.broker.restart_as(to).unwrap();
+        let connection = fixture.log_in_by(SCRAM[0], (&token.token_id, &token.hmac)).await;
         assert!(connection.is_ok(), "{from:?}: {connection:?}");
-        assert_eq!(describe(&stage.log_in("alice").await, None).await[0].hmac, token.hmac);
+        assert_eq!(describe(&fixture.log_in("alice").await, None).await[0].hmac, token.hmac);
     }
 }

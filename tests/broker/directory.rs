@@ -1,7 +1,7 @@
-//! A data directory goes both ways: what Apache Kafka has written is served by the broker with the same bytes, offsets
-//! and group offsets, and what the broker writes after that is served by Apache Kafka.
+//! Tests that a data directory is compatible in both directions. Milena serves what Apache Kafka wrote with the same bytes,
+//! offsets and group offsets. Apache Kafka then serves what Milena added.
 //!
-//! The writers are frames of our own, for what only they can do, franz-go and the Java client; franz-go reads too.
+//! Data is written with franz-go, the Java client, and raw requests for cases that clients cannot produce. franz-go also reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -30,16 +30,16 @@ use crate::PATIENCE;
 
 const START_MS: i64 = 1_700_000_000_000;
 const GROUP: &str = "readers";
-/// Transactional ids: of transactions that end, and of one that does not.
+/// Transactional ids: one for transactions that complete, and one for a transaction that stays open.
 const TRANSACTION: &str = "transfer";
 const ENDLESS: &str = "endless";
-/// A transaction that Apache Kafka does not end by itself while the test runs.
+/// Long enough that Apache Kafka does not abort the open transaction during the test.
 const TRANSACTION_TIMEOUT_MS: i32 = 900_000;
-/// Keys of the compacted topic; it is written to more often than it has keys.
+/// Number of distinct keys in the compacted topic. The test writes more records than that.
 const KEYS: i64 = 3;
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
-/// Each topic with what is special about it. A segment per append where `segment.ms` is 1.
+/// The topics and their configs. With `segment.ms=1`, each append rolls a new segment.
 const TOPICS: &[(&str, &[(&str, &str)])] = &[
     ("codecs", &[]),
     ("idempotent", &[]),
@@ -54,18 +54,18 @@ const TOPICS: &[(&str, &[(&str, &str)])] = &[
     ("franz", &[]),
     ("java", &[]),
 ];
-/// What outside clients write to, and how many records.
+/// The topics that the external clients write to, and the number of records in each.
 const OUTSIDE: [&str; 2] = ["franz", "java"];
 const OUTSIDE_RECORDS: usize = CODECS.len() * 5;
 
 /// Aborted transactions, by producer id and first offset.
 type Aborted = BTreeSet<(i64, i64)>;
 
-/// What clients see of a broker: the bytes of all batches, offsets, and the offsets of the group.
+/// The broker state that is visible to clients: the bytes of all batches, the offsets, and the group offsets.
 #[derive(Debug, PartialEq)]
 struct View {
     batches: BTreeMap<&'static str, Vec<Bytes>>,
-    /// What `read_committed` gets of the topics with transactions, and the aborted transactions told with it.
+    /// The `read_committed` fetch result for each transactional topic: the batches and the aborted transactions.
     finished: BTreeMap<&'static str, (Vec<Bytes>, Aborted)>,
     offsets: BTreeMap<(&'static str, i64), (i64, i64)>,
     committed: BTreeMap<String, i64>,
@@ -101,7 +101,7 @@ impl Client {
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }
 
-    /// Appends a batch and yields its offset. A new topic has no leader for a moment.
+    /// Appends a batch and returns its offset. Retries, because a new topic briefly has no leader.
     fn produce(&mut self, topic: &str, batch: BatchBuilder) -> i64 {
         self.produce_as(None, topic, batch)
     }
@@ -116,12 +116,12 @@ impl Client {
         let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data };
         eventually("a leader that appends", PATIENCE, || {
             let response = self.ask(9, &request);
-            let answer = &response.responses[0].partition_responses[0];
-            let code = ErrorCode::from(answer.error_code);
+            let partition = &response.responses[0].partition_responses[0];
+            let code = ErrorCode::from(partition.error_code);
             let is_early =
                 matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower);
-            assert!(is_early || code == ErrorCode::None, "{topic}: {answer:?}");
-            (!is_early).then_some(answer.base_offset)
+            assert!(is_early || code == ErrorCode::None, "{topic}: {partition:?}");
+            (!is_early).then_some(partition.base_offset)
         })
     }
 
@@ -146,7 +146,7 @@ impl Client {
         })
     }
 
-    /// Begins a transaction on a topic and appends two batches; yields its producer.
+    /// Begins a transaction on a topic and appends two batches. Returns the producer id and epoch.
     fn begin(&mut self, transaction: &str, topic: &str) -> (ProducerId, ProducerEpoch) {
         let (id, epoch) = self.producer(Some(transaction));
         let request = AddPartitionsToTxnRequest {
@@ -229,12 +229,12 @@ impl Client {
         })
     }
 
-    /// The bytes of every batch.
+    /// Returns the bytes of every batch.
     fn batches(&mut self, topic: &str) -> Vec<Bytes> {
         self.batches_at(0, topic).0
     }
 
-    /// The bytes of every batch below the end that the isolation level sets, and the aborted transactions among them.
+    /// Returns the bytes of every batch that is visible at the isolation level, and the aborted transactions among them.
     fn batches_at(&mut self, isolation_level: i8, topic: &str) -> (Vec<Bytes>, Aborted) {
         let (mut next, end) = (self.offset(topic, -2).0, self.offset_at(isolation_level, topic, -1).0);
         let (mut all, mut aborted) = (Vec::new(), Aborted::new());
@@ -255,8 +255,8 @@ impl Client {
             let mut response = self.ask(12, &request);
             let data = response.responses.remove(0).partitions.remove(0);
             assert_eq!(data.error_code, 0);
-            let told = data.aborted_transactions.into_iter().flatten();
-            aborted.extend(told.map(|transaction| (transaction.producer_id, transaction.first_offset)));
+            let transactions = data.aborted_transactions.into_iter().flatten();
+            aborted.extend(transactions.map(|transaction| (transaction.producer_id, transaction.first_offset)));
             let before = next;
             for batch in batches(data.records.unwrap().into_bytes().unwrap()).map_while(Result::ok) {
                 batch.check_crc().unwrap();
@@ -271,9 +271,9 @@ impl Client {
     fn view(&mut self) -> View {
         let topics = || TOPICS.iter().map(|(name, _)| *name);
         let stamps = [-1, -2, -3, START_MS, START_MS + 1000];
-        // Apache Kafka finds nothing by time in a segment whose records of that time were deleted.
+        // Apache Kafka's lookup by timestamp finds nothing in a segment whose matching records were deleted.
         let is_found = |(topic, stamp): &(&'static str, i64)| *topic != "rolled" || *stamp < 0;
-        let places = topics().flat_map(|topic| stamps.map(|stamp| (topic, stamp))).filter(is_found);
+        let keys = topics().flat_map(|topic| stamps.map(|stamp| (topic, stamp))).filter(is_found);
         let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
         let committed = eventually("the coordinator", PATIENCE, || {
             let response = self.ask(7, &request);
@@ -282,7 +282,7 @@ impl Client {
         View {
             batches: topics().map(|topic| (topic, self.batches(topic))).collect(),
             finished: ["money", "open"].map(|topic| (topic, self.batches_at(1, topic))).into(),
-            offsets: places.map(|place| (place, self.offset(place.0, place.1))).collect(),
+            offsets: keys.map(|key| (key, self.offset(key.0, key.1))).collect(),
             committed: committed
                 .into_iter()
                 .map(|topic| (topic.name.to_string(), topic.partitions[0].committed_offset))
@@ -290,7 +290,7 @@ impl Client {
         }
     }
 
-    /// Appends to all topics but the one for transactions.
+    /// Appends to the topics that are neither transactional nor written by external clients.
     fn write(&mut self, (id, epoch): (ProducerId, ProducerEpoch), sequence: i32) {
         for codec in CODECS {
             self.produce("codecs", filled(BatchBuilder::default().compression(codec), 0, 6));
@@ -307,7 +307,7 @@ impl Client {
     }
 }
 
-/// Records with and without keys, values and headers.
+/// Adds records with keys, with and without values and headers.
 fn filled(mut batch: BatchBuilder, first: i64, count: i64) -> BatchBuilder {
     for number in first..first + count {
         let (key, value) = (format!("key {}", number % KEYS), format!("value {number}"));
@@ -322,7 +322,7 @@ fn filled(mut batch: BatchBuilder, first: i64, count: i64) -> BatchBuilder {
     batch
 }
 
-/// A record without a key and one without anything.
+/// Adds one record without a key and one without key or value.
 fn bare(mut batch: BatchBuilder) -> BatchBuilder {
     for value in [Some(&b"value"[..]), None] {
         batch.push(NewRecord { timestamp: Timestamp(START_MS), value, ..NewRecord::default() });
@@ -330,7 +330,7 @@ fn bare(mut batch: BatchBuilder) -> BatchBuilder {
     batch
 }
 
-/// What an outside client is to write: one batch with each codec.
+/// Returns the input for an external client: one batch per codec.
 fn outside_batches(topic: &str) -> Value {
     let record = |key: Value, value: Value, headers: Value| json!({"key": key, "value": value, "repeat": 1, "headers": headers, "timestamp": START_MS});
     let records = json!([
@@ -344,7 +344,7 @@ fn outside_batches(topic: &str) -> Value {
     json!(batches)
 }
 
-/// The outside clients write to their topics.
+/// Runs the external clients, which write to their topics.
 fn write_outside(broker: &TestBroker) {
     let mut java = java::java_with(&paths::cache().join("clients/java"));
     java.args(["Breadth", &broker.bootstrap(), "write"]);
@@ -353,7 +353,7 @@ fn write_outside(broker: &TestBroker) {
     }
 }
 
-/// What franz-go reads of those topics, a line for each record.
+/// Reads the external topics with franz-go and returns one line per record.
 fn read_outside(broker: &TestBroker) -> Vec<String> {
     let topics = OUTSIDE.map(|topic| format!("{topic}:{OUTSIDE_RECORDS}"));
     let printed = java::run(franz(broker, &["show", &topics[0], &topics[1]]), "").unwrap();
@@ -368,7 +368,7 @@ fn franz(broker: &TestBroker, arguments: &[&str]) -> Command {
     command
 }
 
-/// The bytes of the transaction indexes of a topic, by name.
+/// Returns the contents of a topic's transaction indexes, by file name.
 fn transaction_indexes(broker: &TestBroker, topic: &str) -> BTreeMap<String, Vec<u8>> {
     let entries = fs::read_dir(broker.data().join(format!("{topic}-0"))).unwrap().map(Result::unwrap);
     let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
@@ -422,7 +422,7 @@ fn data_directory_of_apache_kafka_is_served_as_it_is_and_goes_back() {
     broker.restart_as(Flavor::Kafka).unwrap();
     let mut client = Client::new(&broker);
     let mut back = client.view();
-    // Its cleaner goes on with what we wrote.
+    // Kafka's log cleaner compacts what Milena wrote, so the batches may differ.
     back.batches.remove("compacted");
     let mut expected = ours;
     expected.batches.remove("compacted");
@@ -436,14 +436,14 @@ fn batches_records(batch: &Bytes) -> usize {
     batches.map(|batch| batch.header().count as usize).sum()
 }
 
-fn assert_same(seen: &View, expected: &View) {
-    assert_eq!(seen.committed, expected.committed);
-    assert_eq!(seen.finished, expected.finished);
-    for (place, offset) in &expected.offsets {
-        assert_eq!(seen.offsets[place], *offset, "{place:?}");
+fn assert_same(actual: &View, expected: &View) {
+    assert_eq!(actual.committed, expected.committed);
+    assert_eq!(actual.finished, expected.finished);
+    for (key, offset) in &expected.offsets {
+        assert_eq!(actual.offsets[key], *offset, "{key:?}");
     }
     for (topic, batches) in &expected.batches {
-        assert_eq!(seen.batches[topic].len(), batches.len(), "batches of {topic}");
-        assert_eq!(seen.batches[topic], *batches, "{topic}");
+        assert_eq!(actual.batches[topic].len(), batches.len(), "batches of {topic}");
+        assert_eq!(actual.batches[topic], *batches, "{topic}");
     }
 }

@@ -1,5 +1,5 @@
-//! A log directory on a small file system that a producer fills: nothing acknowledged is lost, and the broker goes on
-//! when there is room.
+//! A producer fills a small file system that holds the log directory. No acknowledged record is lost, and the broker resumes when
+//! space is available.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -19,7 +19,7 @@ use crate::PATIENCE;
 
 const TOPIC: &str = "ledger";
 const DISK_BYTES: u64 = 16 << 20;
-/// Taken from the disk at first, and given back.
+/// Size of a file that occupies disk space at first and is deleted later.
 const BALLAST_BYTES: usize = 6 << 20;
 const RECORD_BYTES: usize = 300_000;
 
@@ -31,7 +31,7 @@ fn create_topic(broker: &TestBroker) {
     assert_eq!(response.topics[0].error_code, 0);
 }
 
-/// Produces a record that names its number; yields its offset or the error.
+/// Produces a record that contains `number`. Returns its offset or the error.
 fn produce(broker: &TestBroker, number: i64) -> Result<i64, ErrorCode> {
     let mut value = number.to_string().into_bytes();
     value.resize(RECORD_BYTES, b' ');
@@ -55,7 +55,7 @@ fn produce(broker: &TestBroker, number: i64) -> Result<i64, ErrorCode> {
     }
 }
 
-/// The numbers of all records, by offset.
+/// Returns the numbers of all records in offset order.
 fn read(broker: &TestBroker) -> Vec<i64> {
     let (mut numbers, mut stream) = (Vec::new(), frame::connect(&broker.bootstrap()).unwrap());
     loop {
@@ -93,7 +93,7 @@ fn is_offline(broker: &TestBroker) -> bool {
     metrics.lines().any(|line| line == "milena_log_directory_offline 1")
 }
 
-/// Produces until the disk is full; yields the offsets that were acknowledged, and why there are no more.
+/// Produces until the disk is full. Returns the acknowledged offsets and the final error.
 fn fill(broker: &TestBroker) -> (Vec<i64>, ErrorCode) {
     let mut acknowledged = Vec::new();
     loop {
@@ -108,7 +108,7 @@ fn fill(broker: &TestBroker) -> (Vec<i64>, ErrorCode) {
     }
 }
 
-/// Takes what room there is, to the last byte.
+/// Writes a file that fills the remaining disk space to the last byte.
 fn take_the_rest(path: &Path) {
     let mut file = File::create(path).unwrap();
     for size in [1 << 16, 1] {
@@ -122,21 +122,21 @@ fn full_disk_refuses_producers_until_there_is_room_and_loses_nothing() {
     let _mounted = SmallDisk::mount(disk.path(), DISK_BYTES);
     let ballast = disk.path().join("ballast");
     fs::write(&ballast, vec![1; BALLAST_BYTES]).unwrap();
-    let folder = disk.path().join("data").display().to_string();
-    let mut broker = TestBroker::start_with(Flavor::Milena, &[("log.dirs", &folder)]).unwrap();
+    let dir = disk.path().join("data").display().to_string();
+    let mut broker = TestBroker::start_with(Flavor::Milena, &[("log.dirs", &dir)]).unwrap();
     create_topic(&broker);
-    let (mut acknowledged, refusal) = fill(&broker);
-    assert_eq!(refusal, ErrorCode::KafkaStorageError);
+    let (mut acknowledged, error) = fill(&broker);
+    assert_eq!(error, ErrorCode::KafkaStorageError);
     assert!(acknowledged.len() > 10);
     let line = broker.process().line_with("log directory goes offline", PATIENCE);
     assert!(line.contains("00000000000000000000.log") && line.contains("os error 28"), "{line}");
     assert!(is_offline(&broker));
     assert_eq!(ErrorCode::from(describe(&broker).error_code), ErrorCode::KafkaStorageError);
-    assert_eq!(read(&broker), acknowledged, "what was acknowledged is served while the disk is full");
+    assert_eq!(read(&broker), acknowledged, "acknowledged records are served while the disk is full");
 
     fs::remove_file(&ballast).unwrap();
     let next = acknowledged.len() as i64;
-    let offset = eventually("an append that is taken", PATIENCE, || produce(&broker, next).ok());
+    let offset = eventually("a successful append", PATIENCE, || produce(&broker, next).ok());
     assert_eq!(offset, next);
     acknowledged.push(next);
     assert!(!is_offline(&broker));
@@ -151,8 +151,8 @@ fn full_disk_refuses_producers_until_there_is_room_and_loses_nothing() {
 fn kills_and_starts_without_any_room_lose_nothing() {
     let disk = TempDir::with_prefix("milena-disk-").unwrap();
     let _mounted = SmallDisk::mount(disk.path(), DISK_BYTES);
-    let folder = disk.path().join("data");
-    let log_dirs = folder.display().to_string();
+    let dir = disk.path().join("data");
+    let log_dirs = dir.display().to_string();
     let mut broker = TestBroker::start_with(Flavor::Milena, &[("log.dirs", &log_dirs)]).unwrap();
     create_topic(&broker);
     let (acknowledged, _) = fill(&broker);
@@ -172,7 +172,7 @@ fn kills_and_starts_without_any_room_lose_nothing() {
     broker.restart().unwrap();
     assert_eq!(read(&broker), acknowledged);
     broker.stop();
-    let files = dump::partitions(&folder).iter().flat_map(|folder| dump::dumpable(folder)).collect();
+    let files = dump::partitions(&dir).iter().flat_map(|dir| dump::dumpable(dir)).collect();
     assert_eq!(dump::complaint(files, &|_, _| false), None);
 }
 
@@ -182,16 +182,16 @@ fn one_log_that_cannot_be_opened_does_not_stop_the_start() {
     create_topic(&broker);
     produce(&broker, 0).unwrap();
     broker.stop();
-    let folder = broker.data().join(format!("{TOPIC}-0"));
+    let dir = broker.data().join(format!("{TOPIC}-0"));
     let aside = broker.data().join("aside");
-    fs::rename(&folder, &aside).unwrap();
-    fs::write(&folder, "not a folder").unwrap();
+    fs::rename(&dir, &aside).unwrap();
+    fs::write(&dir, "not a folder").unwrap();
     broker.restart().unwrap();
     broker.process().line_with("cannot open log, it stays offline", PATIENCE);
     assert_eq!(produce(&broker, 1), Err(ErrorCode::KafkaStorageError));
     broker.stop();
-    fs::remove_file(&folder).unwrap();
-    fs::rename(&aside, &folder).unwrap();
+    fs::remove_file(&dir).unwrap();
+    fs::rename(&aside, &dir).unwrap();
     broker.restart().unwrap();
     assert_eq!(produce(&broker, 1), Ok(1));
     assert_eq!(read(&broker), [0, 1]);

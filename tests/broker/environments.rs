@@ -1,5 +1,5 @@
-//! Environments in the shapes of public compose files: each starts a broker that clients reach at the address that they are
-//! told, or is refused in one line that says what to write.
+//! Tests environment variables modeled on public compose files. Each set either starts a broker that clients can reach at its
+//! advertised address, or fails with a one-line error that explains the fix.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use tempfile::TempDir;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Variables without `KAFKA_`, unless they begin with `.`; `{1}` to `{4}` are free ports. Behind `=>` is the port that clients
-/// dial, behind `=!` a part of the refusal.
+/// One environment per line. Variables get the prefix `KAFKA_` unless they begin with `.`. `{1}` to `{4}` are free ports. `=>` is
+/// followed by the port that clients connect to, and `=!` by a part of the expected error.
 const ENVIRONMENTS: &str = "
 LISTENERS=PLAINTEXT://:{1},CONTROLLER://:{2} => {1}
 LISTENERS=PLAINTEXT://:{1} => {1}
@@ -80,7 +80,7 @@ fn launch(line: &str, directory: &TempDir) -> Process {
     Process::start(command).unwrap()
 }
 
-/// Sends a record and reads it, at the addresses that the broker names.
+/// Produces and consumes one record through the advertised addresses.
 async fn use_it(port: &str) {
     let admin = Arc::new(Admin::new([format!("localhost:{port}")], Options::default()));
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
@@ -107,7 +107,7 @@ fn environments_of_compose_files_start_or_are_refused() {
         if let Some((variables, reason)) = line.split_once(" =! ") {
             let mut process = launch(variables, &directory);
             process.line_with(reason, PATIENCE);
-            assert!(!eventually("its end", PATIENCE, || process.ended()).success(), "{line}");
+            assert!(!eventually("the broker to exit", PATIENCE, || process.ended()).success(), "{line}");
             continue;
         }
         let (variables, port) = line.split_once(" => ").unwrap();

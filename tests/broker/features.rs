@@ -1,5 +1,4 @@
-//! Feature levels and the patience of clients of the controller. Runs against Apache Kafka too
-//! (`MILENA_TEST_BROKER=kafka`).
+//! Tests feature levels and the timeouts of controller requests. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::net::TcpStream;
 
@@ -41,7 +40,7 @@ fn update(
     call(stream, version, &request)
 }
 
-/// Finalized level of each feature, and the epoch of the levels.
+/// Returns the finalized level of each feature, and the finalized features epoch.
 fn finalized(stream: &mut TcpStream) -> (Vec<(String, i16)>, i64) {
     let request =
         ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
@@ -70,7 +69,7 @@ fn feature_levels_change_as_far_as_they_are_supported() {
         assert_eq!(results, if version < 2 { vec![(metadata, 0, Some("NONE"))] } else { vec![] });
     }
     eventually("a newer epoch", PATIENCE, || (finalized(&mut stream).1 > epoch).then_some(()));
-    let refused = [
+    let rejected = [
         (metadata, 5, SAFE_DOWNGRADE),
         (metadata, 900, UPGRADE),
         (metadata, 30, 9),
@@ -78,7 +77,7 @@ fn feature_levels_change_as_far_as_they_are_supported() {
         ("nope", 1, UPGRADE),
         ("nope", 0, UPGRADE),
     ];
-    for bad in refused {
+    for bad in rejected {
         let response = update(&mut stream, 2, &[same[0], bad], true);
         assert_eq!(ErrorCode::from(response.error_code), ErrorCode::InvalidUpdateVersion, "{response:?}");
         let message = response.error_message.unwrap_or_default();
@@ -105,9 +104,9 @@ fn the_feature_tool_of_apache_kafka_describes_and_upgrades() {
     let upgraded = tool(&["upgrade", "--feature", "metadata.version=30"]).unwrap();
     assert!(upgraded.contains("metadata.version was upgraded to 30."), "{upgraded}");
     if broker.flavor() == Flavor::Milena {
-        let refused = tool(&["upgrade", "--feature", "streams.version=1"]).unwrap_err();
-        let refused = format!("{refused:#}");
-        assert!(refused.contains("does not support this feature."), "{refused}");
+        let rejected = tool(&["upgrade", "--feature", "streams.version=1"]).unwrap_err();
+        let rejected = format!("{rejected:#}");
+        assert!(rejected.contains("does not support this feature."), "{rejected}");
     }
 }
 

@@ -1,6 +1,6 @@
-//! A directory that Apache Kafka formatted by its own defaults: with transactions, one of them open, and with the consumer
-//! protocol, share groups, and streams groups, which are not built here. It is served as far as it can be, the rest is kept, and Apache
-//! Kafka goes on with all of it.
+//! Tests a directory that Apache Kafka formatted with its defaults. It contains transactions (one still open), consumer groups,
+//! share groups, and streams groups, which Milena does not implement. Milena serves what it supports and preserves the rest.
+//! Apache Kafka can then use all of the data again.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -32,7 +32,7 @@ use milena_tests::{Flavor, TestBroker, eventually, frame};
 use crate::PATIENCE;
 
 const TOPIC: &str = "rides";
-/// Features that are served here.
+/// Features that Milena supports.
 const BUILT: [&str; 6] = [
     "eligible.leader.replicas.version",
     "group.version",
@@ -42,12 +42,12 @@ const BUILT: [&str; 6] = [
     "transaction.version",
 ];
 const TRANSACTION: &str = "copier";
-/// A member of every group that has members.
+/// The member id that is used in all groups.
 const MEMBER: &str = "bWVtYmVyLW9mLWFsbC1ncm91cHM";
 const LEAVING: i32 = -1;
-/// Longer than the test, so that Apache Kafka aborts nothing by itself.
+/// Longer than the test, so that Apache Kafka does not abort the open transaction.
 const TRANSACTION_TIMEOUT_MS: i32 = 900_000;
-/// What share groups need to work on one broker, and a directory of its own for the metadata log.
+/// Settings that let share groups work on one broker, and a separate directory for the metadata log.
 const SETTINGS: [(&str, &str); 4] = [
     ("metadata.log.dir", "{directory}/metadata"),
     ("share.coordinator.state.topic.replication.factor", "1"),
@@ -55,13 +55,13 @@ const SETTINGS: [(&str, &str); 4] = [
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 
-/// What clients see: type and protocol of each group, its offset, and what readers of committed records are told.
+/// The state that is visible to clients: the type, protocol and offset of each group, and the `read_committed` results.
 #[derive(Debug, PartialEq)]
 struct View {
     groups: BTreeMap<String, (String, String)>,
     offsets: BTreeMap<&'static str, i64>,
     last_stable_offset: i64,
-    /// As ListOffsets tells it to readers of committed records.
+    /// The end offset that ListOffsets returns with `read_committed`.
     committed_end: i64,
     high_watermark: i64,
     aborted: Vec<(i64, i64)>,
@@ -78,7 +78,7 @@ impl Client {
         frame::exchange(&mut self.0, version, request).unwrap()
     }
 
-    /// Asks until `code_of` the answer is none: coordinators and leaders come up after the broker.
+    /// Repeats the request until `code_of` finds no error. Coordinators and leaders become ready after the broker starts.
     fn until_done<R: Request>(
         &mut self,
         version: i16,
@@ -88,18 +88,18 @@ impl Client {
     where
         R::Response: std::fmt::Debug,
     {
-        let mut refused = None;
-        eventually("an answer without an error", PATIENCE, || {
+        let mut last_error = None;
+        eventually("a response without an error", PATIENCE, || {
             let response = self.ask(version, request);
             let code = ErrorCode::from(code_of(&response));
-            if code != ErrorCode::None && refused.replace(code) != Some(code) {
+            if code != ErrorCode::None && last_error.replace(code) != Some(code) {
                 eprintln!("{response:?}");
             }
             (code == ErrorCode::None).then_some(response)
         })
     }
 
-    /// Makes sure that there are coordinators of groups and of transactions.
+    /// Waits until a group coordinator and a transaction coordinator exist.
     fn find_coordinators(&mut self) {
         for key_type in [0, 1] {
             let request = FindCoordinatorRequest {
@@ -132,7 +132,7 @@ impl Client {
         levels
     }
 
-    /// Takes part in a consumer group of KIP-848; yields the member's epoch.
+    /// Sends a consumer group heartbeat (KIP-848) and returns the member epoch.
     fn consume(&mut self, group: &str, member_epoch: i32) -> i32 {
         let request = ConsumerGroupHeartbeatRequest {
             group_id: group.into(),
@@ -179,7 +179,7 @@ impl Client {
         self.until_done(0, &request, |response| response.error_code);
     }
 
-    /// What a classic member hears that wants to join.
+    /// Sends a classic JoinGroup and returns its error code.
     fn join(&mut self, group: &str) -> ErrorCode {
         let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
         let request = JoinGroupRequest {
@@ -193,7 +193,7 @@ impl Client {
         ErrorCode::from(self.ask(9, &request).error_code)
     }
 
-    /// Commits as the member of `epoch`, or as nobody in particular.
+    /// Commits an offset as the member with `epoch`, or without a member id for `None`.
     fn commit(&mut self, group: &str, epoch: Option<i32>, committed_offset: i64) {
         let partition = OffsetCommitRequestPartition {
             committed_offset,
@@ -263,7 +263,7 @@ impl Client {
         self.until_done(5, &request, |response| response.topics[0].partitions[0].error_code);
     }
 
-    /// Ends the transaction, and yields the epoch of the next.
+    /// Ends the transaction and returns the producer id and epoch for the next one.
     fn end(&mut self, producer: (ProducerId, ProducerEpoch), committed: bool) -> (ProducerId, ProducerEpoch) {
         let request = EndTxnRequest {
             transactional_id: TRANSACTION.into(),
@@ -320,7 +320,7 @@ impl Client {
         found.groups[0].topics.first().map_or(-1, |topic| topic.partitions[0].committed_offset)
     }
 
-    /// Commits what is open, with an offset, and begins the next transaction.
+    /// Commits the open transaction with a group offset and begins the next transaction.
     fn go_on(&mut self, producer: (ProducerId, ProducerEpoch)) -> ((ProducerId, ProducerEpoch), i64) {
         self.commit_in_transaction(producer, 9);
         let producer = self.end(producer, true);
@@ -364,9 +364,9 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     client.create_topic();
     client.find_coordinators();
     let levels = client.finalized();
-    let kept = levels.iter().filter(|(name, _)| !BUILT.contains(&&**name));
-    let kept: Vec<_> = kept.cloned().collect();
-    assert!(kept.contains(&("streams.version".to_owned(), 1)), "{kept:?}");
+    let unsupported = levels.iter().filter(|(name, _)| !BUILT.contains(&&**name));
+    let unsupported: Vec<_> = unsupported.cloned().collect();
+    assert!(unsupported.contains(&("streams.version".to_owned(), 1)), "{unsupported:?}");
     for (group, offset) in [("left", 3), ("turned", 5)] {
         let epoch = client.consume(group, 0);
         client.commit(group, Some(epoch), offset);
@@ -393,7 +393,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     broker.restart_as(Flavor::Milena).unwrap();
     let mut client = Client::new(&broker);
     let warnings = broker.process().lines();
-    for (name, level) in &kept {
+    for (name, level) in &unsupported {
         let is_named = |line: &&String| line.contains("not served yet") && line.contains(&**name);
         assert_eq!(warnings.iter().filter(is_named).count(), 1, "{name}={level}: {warnings:#?}");
     }
@@ -427,7 +427,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     let after = client.view();
     assert_eq!((after.offsets["there"], after.offsets["left"]), (10, 11));
     assert_eq!(after.aborted.last(), Some(&(producer.0.0, open)), "{after:?}");
-    let complaints: Vec<_> =
+    let errors: Vec<_> =
         broker.process().lines().into_iter().filter(|line| line.contains("ERROR")).collect();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    assert!(errors.is_empty(), "{errors:#?}");
 }

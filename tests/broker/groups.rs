@@ -1,5 +1,5 @@
-//! Classic groups as a client meets them that knows every field: all versions, refusals, rebalances, static members,
-//! offsets, and what remains when the coordinator is killed. Runs against Apache Kafka too (`MILENA_TEST_BROKER=kafka`).
+//! Tests classic groups with raw requests: all versions, errors, rebalances, static members, offsets, and recovery after the
+//! coordinator is killed. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -37,7 +37,7 @@ mod pitfalls;
 const GROUP: &str = "trucks";
 const TOPIC: &str = "truck_gps";
 
-/// A connection of a member, and who it is there.
+/// A group member's connection and identity.
 struct Member {
     stream: TcpStream,
     id: ByteString,
@@ -83,7 +83,7 @@ impl Member {
         }
     }
 
-    /// Sends a JoinGroup that will be parked, after the round trip for the id.
+    /// Obtains a member id if needed, then sends JoinGroup without waiting for the response.
     fn begin_join(&mut self, version: i16) {
         if self.id.is_empty() && version >= 4 && self.instance.is_none() {
             let response = self.call(version, &self.join_request());
@@ -169,7 +169,7 @@ impl Member {
         error(response.topics.remove(0).partitions.remove(0).error_code)
     }
 
-    /// Offset and metadata of the first partition.
+    /// Returns the committed offset and metadata of the first partition.
     fn committed(&mut self, version: i16, topic_id: Uuid) -> (i64, Option<String>) {
         let topics = OffsetFetchRequestTopics { name: TOPIC.into(), topic_id, partition_indexes: vec![0] };
         let topic = OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] };
@@ -194,7 +194,7 @@ impl Member {
         (found.committed_offset, text(found.metadata))
     }
 
-    /// What became of the partitions of each topic that is named by itself, or of all.
+    /// Sends OffsetDelete. Returns the error code of each partition, sorted by topic, or the top-level error.
     fn delete_offsets(
         &mut self,
         group: &'static str,
@@ -225,7 +225,7 @@ fn error(code: i16) -> ErrorCode {
     ErrorCode::from(code)
 }
 
-/// A broker with the topic and with a coordinator for every group; yields the topic's id.
+/// Starts a broker, creates the topic and waits for the group coordinator. Also returns the topic id.
 fn start() -> (TestBroker, Uuid) {
     let broker = TestBroker::start().unwrap();
     let mut client = Member::new(&broker);
@@ -238,7 +238,7 @@ fn start() -> (TestBroker, Uuid) {
 }
 
 fn await_coordinator(broker: &TestBroker) {
-    eventually("a coordinator that serves", PATIENCE, || {
+    eventually("a loaded coordinator", PATIENCE, || {
         let mut client = Member::new(broker);
         let request = FindCoordinatorRequest {
             coordinator_keys: vec![GROUP.into()],
@@ -376,7 +376,7 @@ fn offsets_are_deleted_unless_members_need_them() {
     assert_eq!(member.delete_offsets(GROUP, &[(TOPIC, 7)]), Ok(vec![ErrorCode::UnknownTopicOrPartition]));
     assert_eq!(member.delete_offsets(GROUP, &[mine]), Ok(vec![ErrorCode::None]));
     assert_eq!(member.committed(9, topic_id).0, -1);
-    assert_eq!(member.delete_offsets(GROUP, &[mine]), Ok(vec![ErrorCode::None]), "there is none any more");
+    assert_eq!(member.delete_offsets(GROUP, &[mine]), Ok(vec![ErrorCode::None]), "the offset is already deleted");
     broker.kill();
     broker.restart().unwrap();
     await_coordinator(&broker);
@@ -425,13 +425,13 @@ fn members_and_offsets_survive_a_coordinator_that_is_killed() {
     }
 }
 
-/// What Kafka's own tool reads in the coordinator's log.
+/// Returns the coordinator's log as decoded by Kafka's DumpLogSegments.
 fn dumped_groups(broker: &TestBroker) -> String {
-    let folders = std::fs::read_dir(broker.data()).unwrap().map(|folder| folder.unwrap().path());
-    let folders =
-        folders.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("__consumer_offsets-"));
+    let dirs = std::fs::read_dir(broker.data()).unwrap().map(|dir| dir.unwrap().path());
+    let dirs =
+        dirs.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("__consumer_offsets-"));
     let logs: Vec<_> =
-        folders.map(|path| path.join("00000000000000000000.log").display().to_string()).collect();
+        dirs.map(|path| path.join("00000000000000000000.log").display().to_string()).collect();
     let arguments = ["--offsets-decoder", "--files", &logs.join(",")];
     java::tool("org.apache.kafka.tools.DumpLogSegments", &arguments).unwrap()
 }

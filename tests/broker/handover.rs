@@ -1,5 +1,5 @@
-//! The metadata log and its snapshots are Kafka's: a broker of Apache Kafka goes on from our data directory, and ours
-//! from what it leaves.
+//! The metadata log and its snapshots use Kafka's format. Apache Kafka can start from Milena's data directory, and Milena can
+//! then start from the result.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use milena_tests::{Flavor, Process, TestBroker, dump, java};
 
 use crate::PATIENCE;
 
-/// A snapshot after nearly every change, and nothing kept before the latest two.
+/// Settings that take a snapshot after nearly every change and keep nothing older than the latest two snapshots.
 const SNAPSHOTS: &[(&str, &str)] =
     &[("metadata.log.max.record.bytes.between.snapshots", "100"), ("metadata.max.retention.bytes", "1000")];
 
@@ -17,7 +17,7 @@ fn apache_kafka_goes_on_from_our_log_and_we_from_its() {
     let mut broker = TestBroker::start_with(Flavor::Milena, SNAPSHOTS).unwrap();
     create(&broker, "ours");
     produce(&broker, "ours", "from us");
-    eventually("a log that was cut before a snapshot", PATIENCE, || {
+    eventually("deletion of the log before a snapshot", PATIENCE, || {
         let (snapshots, segments) = (files(&broker, ".checkpoint"), files(&broker, ".log"));
         let is_cut = segments.iter().all(|name| !name.starts_with(FIRST));
         (is_cut && snapshots.iter().all(|name| !name.starts_with(FIRST))).then_some(())
@@ -48,10 +48,10 @@ fn apache_kafka_goes_on_from_our_log_and_we_from_its() {
     dump::assert_readable(&broker);
 }
 
-/// How the names of the first segment and the first snapshot begin.
+/// The name prefix of the first segment and the first snapshot.
 const FIRST: &str = "00000000000000000000";
 
-/// Names in the folder of the metadata log that end so, sorted.
+/// Returns the sorted names of the files in the metadata log directory that end with `suffix`.
 fn files(broker: &TestBroker, suffix: &str) -> Vec<String> {
     let entries = fs::read_dir(broker.data().join("__cluster_metadata-0")).unwrap();
     let names = entries.map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned());

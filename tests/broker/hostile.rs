@@ -1,6 +1,6 @@
-//! Bytes that no client sends: each gets an answer or a closed connection, and others go on.
+//! Sends malformed bytes. The broker must respond or close the connection, and must keep serving other clients.
 //!
-//! The expectations are what Apache Kafka does; `MILENA_TEST_BROKER=kafka` checks them against it.
+//! The expected results match Apache Kafka. `MILENA_TEST_BROKER=kafka` verifies this.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -12,20 +12,20 @@ use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequ
 use milena_protocol::{ErrorCode, Message, Records, Request};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-/// Longest wait for the end of a connection that broke the protocol.
+/// How long to wait for the broker to close a connection that violated the protocol.
 const END_PATIENCE: Duration = Duration::from_secs(20);
-/// What hostile connections may cost together, in bytes.
+/// Maximum memory growth for all hostile connections together, in bytes.
 const MEMORY_GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const RANDOM_FRAMES: u64 = 3_000;
-/// The highest key that Apache Kafka 4.3 knows.
+/// The highest API key in Apache Kafka 4.3.
 const KEY_MAX: i16 = 92;
 
-/// How a connection ended after hostile bytes and an end of input.
+/// The result of sending hostile bytes on a connection.
 #[derive(Debug, PartialEq)]
 struct Ending {
-    /// What came back before.
+    /// The bytes received before the connection closed.
     answer: Vec<u8>,
-    /// Whether the broker ended it.
+    /// Whether the broker closed the connection.
     closed: bool,
 }
 
@@ -48,7 +48,7 @@ fn impossible_sizes_close_the_connection() {
     assert_serves(&broker);
 }
 
-/// A deliberate difference: Apache Kafka reserves what a prefix announces, and runs out of memory here.
+/// A deliberate difference: Apache Kafka allocates the size in the prefix at once and runs out of memory in this test.
 #[test]
 fn announced_bytes_cost_nothing_until_they_arrive() {
     let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
@@ -68,7 +68,7 @@ fn announced_bytes_cost_nothing_until_they_arrive() {
     assert_serves(&broker);
 }
 
-/// A deliberate difference too, see above.
+/// Also a deliberate difference from Apache Kafka, for the same reason as the previous test.
 #[test]
 fn stalled_large_requests_do_not_hold_up_others() {
     let broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
@@ -82,10 +82,10 @@ fn stalled_large_requests_do_not_hold_up_others() {
         .collect();
     let started = Instant::now();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let answer = frame::exchange(&mut stream, 9, &large_produce()).unwrap();
-    let code = answer.responses[0].partition_responses[0].error_code;
+    let response = frame::exchange(&mut stream, 9, &large_produce()).unwrap();
+    let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(ErrorCode::from(code), ErrorCode::UnknownTopicOrPartition);
-    assert!(started.elapsed() < Duration::from_secs(5), "the answer took {:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(5), "the response took {:?}", started.elapsed());
     drop(stalled);
 }
 
@@ -111,13 +111,13 @@ fn api_versions_of_an_unknown_version_is_answered_in_version_0() {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     for version in [5, 99, i16::MAX] {
         stream.write_all(&header(18, version, &[1, 1, 0])).unwrap();
-        let answer = frame::read_frame(&mut stream).unwrap();
-        let response = milena_protocol::frames::decode_response::<ApiVersionsRequest>(answer, 0).unwrap();
+        let bytes = frame::read_frame(&mut stream).unwrap();
+        let response = milena_protocol::frames::decode_response::<ApiVersionsRequest>(bytes, 0).unwrap();
         assert_eq!(ErrorCode::from(response.error_code), ErrorCode::UnsupportedVersion);
         assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 4));
     }
     let response = frame::exchange(&mut stream, 0, &ApiVersionsRequest::default()).unwrap();
-    assert_eq!(response.error_code, 0, "the connection goes on");
+    assert_eq!(response.error_code, 0, "the connection stays usable");
 }
 
 #[test]
@@ -161,13 +161,13 @@ fn truncated_requests_close_the_connection() {
     for whole in [metadata, produce] {
         let body = &whole[4..];
         for length in 0..body.len() {
-            // The prefix tells the truth about a request that ends too early.
+            // The size prefix matches the truncated request.
             let bytes = [&i32::try_from(length).unwrap().to_be_bytes()[..], &body[..length]].concat();
-            let ending = send(&broker, &bytes, true);
-            assert!(ending.is_silent_close(), "{length} bytes of {}: {ending:?}", body.len());
-            // The prefix announces the whole request and the client leaves.
-            let ending = send(&broker, &whole[..4 + length], true);
-            assert!(ending.is_silent_close(), "{length} bytes of {}: {ending:?}", body.len());
+            let outcome = send(&broker, &bytes, true);
+            assert!(outcome.is_silent_close(), "{length} bytes of {}: {outcome:?}", body.len());
+            // The size prefix has the full length, but the client disconnects early.
+            let outcome = send(&broker, &whole[..4 + length], true);
+            assert!(outcome.is_silent_close(), "{length} bytes of {}: {outcome:?}", body.len());
         }
     }
     assert_serves(&broker);
@@ -179,8 +179,8 @@ fn random_frames_leave_the_broker_serving() {
     assert_serves(&broker);
     let before = broker.process().resident_bytes();
     for seed in 0..RANDOM_FRAMES {
-        let ending = send(&broker, &random_frame(seed), true);
-        assert!(ending.closed, "frame {seed} keeps its connection: {:?}", random_frame(seed));
+        let outcome = send(&broker, &random_frame(seed), true);
+        assert!(outcome.closed, "frame {seed} keeps its connection: {:?}", random_frame(seed));
     }
     assert_serves(&broker);
     assert_grown_little(&mut broker, before);
@@ -190,7 +190,7 @@ fn random_frames_leave_the_broker_serving() {
 fn each_broken_connection_costs_at_most_one_log_line() {
     let mut broker = TestBroker::start().unwrap();
     assert_serves(&broker);
-    let before = eventually("the lines of the start", END_PATIENCE, || {
+    let before = eventually("the startup log lines", END_PATIENCE, || {
         let lines = broker.process().lines();
         let has_started = lines.iter().any(|line| line.contains("broker started"));
         (has_started || broker.flavor() != Flavor::Milena).then_some(lines.len())
@@ -200,7 +200,7 @@ fn each_broken_connection_costs_at_most_one_log_line() {
     }
     assert_serves(&broker);
     if broker.flavor() == Flavor::Milena {
-        let lines = eventually("a line of each", END_PATIENCE, || {
+        let lines = eventually("one log line per connection", END_PATIENCE, || {
             let lines = broker.process().lines();
             let named = lines[before..].iter().filter(|line| line.contains("999")).count();
             (named >= 50).then_some(lines)
@@ -209,29 +209,29 @@ fn each_broken_connection_costs_at_most_one_log_line() {
     }
 }
 
-/// Sends bytes on a connection of their own and reads until the broker ends it. Where `leave` says so the client ends
-/// its own direction first, as one that goes away does.
-fn send(broker: &TestBroker, bytes: &[u8], leave: bool) -> Ending {
+/// Sends bytes on a new connection and reads until the broker closes it. With `half_close`, the client first shuts down its write
+/// side, like a client that disconnects.
+fn send(broker: &TestBroker, bytes: &[u8], half_close: bool) -> Ending {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     stream.set_read_timeout(Some(END_PATIENCE)).unwrap();
-    // The broker may close before the last byte is out.
+    // The broker may close the connection before the last byte is sent.
     let sent = stream.write_all(bytes);
-    if leave && sent.is_ok() {
+    if half_close && sent.is_ok() {
         stream.shutdown(Shutdown::Write).ok();
     }
     read_to_end(&mut stream)
 }
 
 fn read_to_end(stream: &mut TcpStream) -> Ending {
-    let mut answer = Vec::new();
-    let closed = match stream.read_to_end(&mut answer) {
+    let mut response = Vec::new();
+    let closed = match stream.read_to_end(&mut response) {
         Ok(_) => true,
         Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
     };
-    Ending { answer, closed }
+    Ending { answer: response, closed }
 }
 
-/// A whole frame: header version 1 and what follows it.
+/// Builds a frame with a version 1 request header followed by `rest`.
 fn header(key: i16, version: i16, rest: &[u8]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i32(i32::try_from(8 + 2 + 1 + rest.len()).unwrap());
@@ -243,13 +243,13 @@ fn header(key: i16, version: i16, rest: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// A body of Produce 3 for partition 0 of topic `t`, whose records have `length`.
+/// Builds a Produce v3 body for partition 0 of topic `t`, with `length` as the size of the records.
 fn produce_body(length: &[u8; 4]) -> Vec<u8> {
     let start = [0xff, 0xff, 0, 1, 0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0];
     [&start[..], length, &[0; 100]].concat()
 }
 
-/// A megabyte for a topic that does not exist.
+/// Builds a Produce request of one megabyte for a topic that does not exist.
 fn large_produce() -> ProduceRequest {
     let records = Some(Records::Bytes(vec![0; 1_000_000].into()));
     let partition = PartitionProduceData { index: 0, records };
@@ -258,7 +258,7 @@ fn large_produce() -> ProduceRequest {
     ProduceRequest { acks: -1, timeout_ms: 1000, topic_data: vec![topic], ..Default::default() }
 }
 
-/// A frame of a random key and version, now and then unknown ones, with up to 200 random bytes, many of them small.
+/// Builds a frame with a random key and version, which are sometimes unknown, and up to 200 random bytes, often small values.
 fn random_frame(seed: u64) -> Bytes {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1);
     let mut next = move |bound: u64| {
@@ -282,7 +282,7 @@ fn assert_serves(broker: &TestBroker) {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     let response = frame::exchange(&mut stream, *MetadataRequest::VERSIONS.end(), &request).unwrap();
     assert_eq!(response.brokers.len(), 1, "{} of key {}", MetadataRequest::NAME, MetadataRequest::KEY);
-    assert!(started.elapsed() < Duration::from_secs(5), "an answer took {:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(5), "the response took {:?}", started.elapsed());
 }
 
 fn assert_grown_little(broker: &mut TestBroker, before: u64) {

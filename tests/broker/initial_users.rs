@@ -1,4 +1,4 @@
-//! Users that a new cluster begins with: by variables of container images, and by `kafka-storage format --add-scram`.
+//! Tests the initial users of a new cluster, set by container image variables or by `kafka-storage format --add-scram`.
 
 use std::fs;
 use std::process::Command;
@@ -29,12 +29,12 @@ async fn logs_in(address: &str, mechanism: Mechanism, (user, password): (&str, &
 
 #[tokio::test(flavor = "multi_thread")]
 async fn users_of_bitnamis_variables_log_in() {
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let [clients, controller] = [(); 2].map(|()| format!("localhost:{}", free_port().unwrap()));
-    let passwords = folder.path().join("passwords");
+    let passwords = dir.path().join("passwords");
     fs::write(&passwords, "secret-of-alice,secret-of-bob\n").unwrap();
     let mut command = Command::new(paths::binary("milena-broker"));
-    command.current_dir(folder.path()).env("KAFKA_CFG_PROCESS_ROLES", "broker,controller").envs([
+    command.current_dir(dir.path()).env("KAFKA_CFG_PROCESS_ROLES", "broker,controller").envs([
         ("KAFKA_CFG_NODE_ID", "0"),
         ("KAFKA_CFG_LISTENERS", &*format!("SASL_PLAINTEXT://{clients},CONTROLLER://{controller}")),
         ("KAFKA_CFG_ADVERTISED_LISTENERS", &format!("SASL_PLAINTEXT://{clients}")),
@@ -55,7 +55,7 @@ async fn users_of_bitnamis_variables_log_in() {
     }
 }
 
-/// Formats a directory with a user, by Kafka's tool or by ours.
+/// Formats a directory with one SCRAM user, using Kafka's or Milena's storage tool.
 fn format(properties: &str, is_ours: bool) {
     let user = "SCRAM-SHA-512=[name=alice,iterations=5000,password=secret]";
     let arguments = ["format", "-t", CLUSTER_ID, "-c", properties, "--standalone", "--add-scram", user];
@@ -71,9 +71,9 @@ fn format(properties: &str, is_ours: bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn users_of_a_formatted_directory_log_in() {
     for is_ours in [true, false] {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let [open, clients, controller] = [(); 3].map(|()| format!("localhost:{}", free_port().unwrap()));
-        let path = folder.path().join("server.properties").display().to_string();
+        let path = dir.path().join("server.properties").display().to_string();
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
              listeners=PLAINTEXT://{open},LOGIN://{clients},CONTROLLER://{controller}\n\
@@ -81,7 +81,7 @@ async fn users_of_a_formatted_directory_log_in() {
              controller.quorum.bootstrap.servers={controller}\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
              listener.name.login.scram-sha-512.sasl.jaas.config=\
              org.apache.kafka.common.security.scram.ScramLoginModule required;\nlog.dirs={}\n",
-            folder.path().join("data").display()
+            dir.path().join("data").display()
         );
         fs::write(&path, text).unwrap();
         format(&path, is_ours);

@@ -1,5 +1,5 @@
-//! What machines do to a broker that nobody tuned for them: log outputs that are full, gone or stalled, hang-ups, names
-//! with two addresses, ports that are taken, and Kafka's own sample files.
+//! Tests the broker on machines that were not prepared for it: full, closed or stalled log outputs, SIGHUP, host names with two
+//! addresses, ports in use, and Kafka's sample config files.
 
 use std::fs::{self, File};
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
@@ -18,22 +18,22 @@ mod addresses;
 mod files;
 mod samples;
 
-/// A combined node of one cluster, but for its listeners.
+/// Settings of a single combined node, without the listeners.
 const SETTINGS: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
     offsets.topic.replication.factor=1\nlog.dirs=data\n";
 
-/// The program with one properties file.
-fn broker(folder: &Path, properties: impl AsRef<[u8]>) -> Command {
-    fs::write(folder.join("server.properties"), properties).unwrap();
-    let mut command = program(folder);
+/// Writes a properties file and returns a broker command that uses it.
+fn broker(dir: &Path, properties: impl AsRef<[u8]>) -> Command {
+    fs::write(dir.join("server.properties"), properties).unwrap();
+    let mut command = program(dir);
     command.arg("server.properties");
     command
 }
 
-/// The program in a folder of its own, with nothing of ours in its environment.
-fn program(folder: &Path) -> Command {
+/// Returns a broker command that runs in `dir`, without the environment variables that configure the broker.
+fn program(dir: &Path) -> Command {
     let mut command = Command::new(paths::binary("milena-broker"));
-    command.current_dir(folder);
+    command.current_dir(dir);
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();
         if ["KAFKA_", "MILENA_", "RUST_LOG", "CLUSTER_ID"].iter().any(|ours| name.starts_with(ours)) {
@@ -43,23 +43,23 @@ fn program(folder: &Path) -> Command {
     command
 }
 
-/// A node whose clients are served at the address that is yielded with its configuration.
+/// Returns the client address and the properties of a new node.
 fn node() -> (String, String) {
     let (client, controller) = (free_port().unwrap(), free_port().unwrap());
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}\n");
     (format!("127.0.0.1:{client}"), [SETTINGS, &listeners].concat())
 }
 
-/// Waits until a broker at `address` names itself, and yields its answer.
+/// Waits until the Metadata response from `address` lists a broker, and returns the response.
 fn served(address: &str) -> MetadataResponse {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     eventually("a broker that serves", PATIENCE, || {
-        let answer = frame::exchange(&mut frame::connect(address).ok()?, 12, &request).ok()?;
-        (!answer.brokers.is_empty()).then_some(answer)
+        let response = frame::exchange(&mut frame::connect(address).ok()?, 12, &request).ok()?;
+        (!response.brokers.is_empty()).then_some(response)
     })
 }
 
-/// A broker whose outputs the test holds itself.
+/// A broker whose stdout and stderr are controlled by the test.
 struct Loud {
     child: Child,
     address: String,
@@ -67,31 +67,31 @@ struct Loud {
 }
 
 impl Loud {
-    /// Logs to `output`, prints to it too, and serves its pages on `http`.
+    /// Starts a broker with stderr sent to `output`, stdout sent to `printed`, and its HTTP listener on `http`.
     fn start(output: impl Into<Stdio>, printed: impl Into<Stdio>, http: &str) -> Self {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let (address, properties) = node();
-        let mut command = broker(folder.path(), &properties);
+        let mut command = broker(dir.path(), &properties);
         command.env("MILENA_HTTP_LISTEN", http).stdin(Stdio::null());
         let child = command.stderr(output).stdout(printed).spawn().unwrap();
-        Self { child, address, _folder: folder }
+        Self { child, address, _folder: dir }
     }
 
-    /// Logs a line for each of `count` connections that break the protocol.
+    /// Opens `count` connections that violate the protocol. The broker logs one line for each.
     fn provoke_lines(&self, count: usize) {
         for _ in 0..count {
             let mut stream = frame::connect(&self.address).unwrap();
             stream.write_all(&(-1_i32).to_be_bytes()).unwrap();
             let closed = stream.read(&mut [0]);
             let is_late = closed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-            assert!(!is_late, "the connection is closed, whatever becomes of the line");
+            assert!(!is_late, "the connection must close even if logging fails");
         }
     }
 
     fn stop(mut self) -> ExitStatus {
         let killed = Command::new("kill").arg(self.child.id().to_string()).status();
         assert!(killed.unwrap().success());
-        eventually("an end after SIGTERM", PATIENCE, || self.child.try_wait().unwrap())
+        eventually("exit after SIGTERM", PATIENCE, || self.child.try_wait().unwrap())
     }
 }
 
@@ -102,13 +102,13 @@ impl Drop for Loud {
     }
 }
 
-/// The body of a page.
+/// Returns the HTTP response for `path`.
 fn page(http: &str, path: &str) -> String {
     let mut stream = frame::connect(http).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 fn lost_lines(http: &str) -> u64 {
@@ -137,12 +137,12 @@ fn log_reader_that_has_gone_ends_nothing() {
     served(&broker.address);
     drop(reader);
     broker.provoke_lines(3);
-    eventually("lines that are counted", PATIENCE, || (lost_lines(&http) >= 3).then_some(()));
+    eventually("lost lines in the metric", PATIENCE, || (lost_lines(&http) >= 3).then_some(()));
     served(&broker.address);
     assert!(broker.stop().success());
 }
 
-/// The pipe takes 64 KiB, and each line is longer than 64 bytes.
+/// The pipe holds 64 KiB, and each line is longer than 64 bytes.
 #[test]
 fn log_reader_that_stands_still_holds_nothing_up() {
     const LINES: usize = 1500;
@@ -153,7 +153,7 @@ fn log_reader_that_stands_still_holds_nothing_up() {
     broker.provoke_lines(LINES);
     served(&broker.address);
     assert!(page(&http, "/livez").ends_with("ok\n"));
-    // Whoever reads on finds every line: the buffer had room for them.
+    // When reading resumes, every line arrives, because the log buffer had room for all of them.
     let reading = std::thread::spawn(move || {
         let mut text = String::new();
         reader.read_to_string(&mut text).unwrap();
@@ -162,19 +162,19 @@ fn log_reader_that_stands_still_holds_nothing_up() {
     assert!(broker.stop().success());
     let text = reading.join().unwrap();
     assert_eq!(text.lines().filter(|line| line.contains("closed connection")).count(), LINES);
-    assert!(text.contains("broker stopped"), "the last words are written");
+    assert!(text.contains("broker stopped"), "the log is flushed at exit");
 }
 
-/// Starts a broker with an option of `env` for its signals, because it would inherit those that the test ignores.
-fn start_with_signals(folder: &Path, option: &str) -> (Process, String) {
+/// Starts a broker through `env` with a signal option. Otherwise the broker would inherit the signals that the test ignores.
+fn start_with_signals(dir: &Path, option: &str) -> (Process, String) {
     let (address, properties) = node();
-    let program = broker(folder, &properties);
+    let program = broker(dir, &properties);
     let mut command = Command::new("env");
     command.arg(option).arg(program.get_program()).args(program.get_args());
     for (name, _) in program.get_envs() {
         command.env_remove(name);
     }
-    command.current_dir(folder).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
+    command.current_dir(dir).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let process = Process::start(command).unwrap();
     served(&address);
     (process, address)
@@ -182,19 +182,19 @@ fn start_with_signals(folder: &Path, option: &str) -> (Process, String) {
 
 #[test]
 fn hangup_stops_the_broker_in_order() {
-    let folder = TempDir::new().unwrap();
-    let (mut process, _) = start_with_signals(folder.path(), "--default-signal=HUP");
+    let dir = TempDir::new().unwrap();
+    let (mut process, _) = start_with_signals(dir.path(), "--default-signal=HUP");
     process.signal("HUP");
-    let status = eventually("an end after SIGHUP", PATIENCE, || process.ended());
+    let status = eventually("exit after SIGHUP", PATIENCE, || process.ended());
     assert!(status.success(), "{status}");
     assert!(process.lines().iter().any(|line| line.contains("broker stopped")));
 }
 
-/// As `nohup` starts it.
+/// `nohup` starts a process with SIGHUP ignored.
 #[test]
 fn ignored_hangup_stays_ignored() {
-    let folder = TempDir::new().unwrap();
-    let (mut process, address) = start_with_signals(folder.path(), "--ignore-signal=HUP");
+    let dir = TempDir::new().unwrap();
+    let (mut process, address) = start_with_signals(dir.path(), "--ignore-signal=HUP");
     process.signal("HUP");
     let status = fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
@@ -205,14 +205,14 @@ fn ignored_hangup_stays_ignored() {
 
 #[test]
 fn localhost_is_reached_by_both_families() {
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let (client, controller) = (free_port().unwrap(), free_port().unwrap());
     let listeners = format!("listeners=PLAINTEXT://localhost:{client},CONTROLLER://localhost:{controller}\n");
-    let mut command = broker(folder.path(), [SETTINGS, &listeners].concat());
+    let mut command = broker(dir.path(), [SETTINGS, &listeners].concat());
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let _process = Process::start(command).unwrap();
-    let answer = served(&format!("127.0.0.1:{client}"));
-    assert_eq!((&*answer.brokers[0].host, answer.brokers[0].port), ("localhost", i32::from(client)));
+    let response = served(&format!("127.0.0.1:{client}"));
+    assert_eq!((&*response.brokers[0].host, response.brokers[0].port), ("localhost", i32::from(client)));
     // A machine without IPv6 has no ::1 to listen on.
     if TcpListener::bind("[::1]:0").is_ok() {
         for port in [client, controller] {
@@ -222,67 +222,67 @@ fn localhost_is_reached_by_both_families() {
     }
 }
 
-/// Kafka asks Java for the name of the machine.
+/// Kafka gets the host name from Java.
 #[test]
 fn unset_advertised_listeners_give_the_name_that_java_finds() {
     const NAME: &str = "class Name { public static void main(String[] none) throws Exception {\n\
         System.out.print(java.net.InetAddress.getLocalHost().getCanonicalHostName()); } }";
-    let folder = TempDir::new().unwrap();
-    let source = folder.path().join("Name.java");
+    let dir = TempDir::new().unwrap();
+    let source = dir.path().join("Name.java");
     fs::write(&source, NAME).unwrap();
     let mut program = java::java();
     program.arg(source);
     let name = java::run(program, "").unwrap();
     let (client, controller) = (free_port().unwrap(), free_port().unwrap());
     let listeners = format!("listeners=PLAINTEXT://:{client},CONTROLLER://:{controller}\n");
-    let mut command = broker(folder.path(), [SETTINGS, &listeners].concat());
+    let mut command = broker(dir.path(), [SETTINGS, &listeners].concat());
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let _process = Process::start(command).unwrap();
-    let answer = served(&format!("127.0.0.1:{client}"));
-    assert_eq!(*answer.brokers[0].host, *name);
+    let response = served(&format!("127.0.0.1:{client}"));
+    assert_eq!(*response.brokers[0].host, *name);
 }
 
 #[test]
 fn taken_port_of_pages_stops_only_a_broker_that_was_told_to_use_it() {
-    // The broker of another test may have it for a moment; where it stays taken, another program has it.
+    // Another test's broker may use the port briefly. If it stays in use, another program holds it.
     let _taken = within(PATIENCE, || TcpListener::bind("0.0.0.0:9644").ok());
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let (address, properties) = node();
-    let mut process = Process::start(broker(folder.path(), &properties)).unwrap();
+    let mut process = Process::start(broker(dir.path(), &properties)).unwrap();
     served(&address);
     let line = process.line_with("port 9644 is taken", PATIENCE);
     let port = line.rsplit(':').next().unwrap().trim().to_owned();
     assert!(page(&format!("127.0.0.1:{port}"), "/readyz").ends_with("ok\n"));
     assert!(process.terminate(PATIENCE).success());
 
-    let mut command = broker(folder.path(), &properties);
+    let mut command = broker(dir.path(), &properties);
     command.env("MILENA_HTTP_LISTEN", "0.0.0.0:9644");
     let mut process = Process::start(command).unwrap();
-    let status = eventually("an end", PATIENCE, || process.ended());
+    let status = eventually("the broker to exit", PATIENCE, || process.ended());
     assert!(!status.success());
     assert!(process.lines().iter().any(|line| line.contains("0.0.0.0:9644")), "{:?}", process.lines());
 }
 
-/// Kafka 4.3 refuses the first with the same words, and gives the second up the same way.
+/// Kafka 4.3 rejects the first setting with the same message, and times out in the same way for the second.
 #[test]
 fn keys_of_the_start_are_obeyed() {
-    let refusals = [
+    let cases = [
         ("early.start.listeners=NOBODY\n", "early.start.listeners contains listener NOBODY"),
         ("server.max.startup.time.ms=300\n", "server.max.startup.time.ms=300"),
     ];
-    for (line, reason) in refusals {
-        let folder = TempDir::new().unwrap();
-        let (client, nobody) = (free_port().unwrap(), free_port().unwrap());
-        // The controller that it waits for does not exist.
+    for (line, reason) in cases {
+        let dir = TempDir::new().unwrap();
+        let (client, unused_port) = (free_port().unwrap(), free_port().unwrap());
+        // The broker waits for a controller that does not exist.
         let properties = format!(
             "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://127.0.0.1:{client}\nlog.dirs=data\n\
-             controller.quorum.bootstrap.servers=127.0.0.1:{nobody}\ncontroller.listener.names=CONTROLLER\n{line}"
+             controller.quorum.bootstrap.servers=127.0.0.1:{unused_port}\ncontroller.listener.names=CONTROLLER\n{line}"
         );
         for cluster in [None, Some("bWlsZW5hLXRlc3RzLTAwMA")] {
-            let mut command = broker(folder.path(), &properties);
+            let mut command = broker(dir.path(), &properties);
             command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0").envs(cluster.map(|id| ("CLUSTER_ID", id)));
             let mut process = Process::start(command).unwrap();
-            let status = eventually("an end", PATIENCE, || process.ended());
+            let status = eventually("the broker to exit", PATIENCE, || process.ended());
             assert!(!status.success(), "{line}{cluster:?}");
             assert!(process.lines().iter().any(|line| line.contains(reason)), "{:?}", process.lines());
         }

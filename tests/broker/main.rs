@@ -1,6 +1,6 @@
-//! What a broker process must stand: being killed at any moment, and bytes that no client would send.
+//! Integration tests of a broker process, including kills at any moment and malformed input.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 
@@ -40,5 +40,5 @@ mod transactions;
 mod validation;
 mod waiting;
 
-/// How long any step may take on a busy machine.
+/// Timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -1,4 +1,4 @@
-//! `/metrics` and docs/metrics.md name the same, and what a client did is what they count.
+//! Checks that `/metrics` matches docs/metrics.md, and that the metrics count client activity correctly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,7 +19,7 @@ use crate::PATIENCE;
 use crate::crash::{PARTITIONS, TOPIC, read, write};
 
 const RECORDS: usize = 5_000;
-/// Requests of one API that the test counts.
+/// Number of ApiVersions requests that the test sends and counts.
 const ASKED: usize = 7;
 
 /// A page of metrics.
@@ -30,7 +30,7 @@ impl Page {
         Self(broker.metrics().unwrap())
     }
 
-    /// The samples of a name: their labels as they are written, and the value.
+    /// Returns the label text and the value of each sample of a metric.
     fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
         let lines = self.0.lines().filter_map(move |line| line.strip_prefix(name));
         lines.filter(|rest| rest.starts_with([' ', '{'])).map(|rest| {
@@ -39,21 +39,21 @@ impl Page {
         })
     }
 
-    /// The sum over the samples with this text in their labels.
+    /// Returns the sum of the samples whose labels contain `label`.
     fn sum(&self, name: &str, label: &str) -> u64 {
         self.samples(name).filter(|(labels, _)| labels.contains(label)).map(|(_, value)| value as u64).sum()
     }
 
-    /// Name, with the ending that a counter's samples have, type and meaning of every metric.
+    /// Returns the name, type and help text of every metric. Counter names include the `_total` suffix.
     fn described(&self) -> BTreeSet<[String; 3]> {
-        let of = |kind: &str| -> BTreeMap<&str, &str> {
+        let by_name = |kind: &str| -> BTreeMap<&str, &str> {
             let lines = self.0.lines().filter_map(|line| line.strip_prefix(&format!("# {kind} ")[..]));
             lines.filter_map(|line| line.split_once(' ')).collect()
         };
-        let (types, helps) = (of("TYPE"), of("HELP"));
-        let ending = |kind: &str| if kind == "counter" { "_total" } else { "" };
+        let (types, helps) = (by_name("TYPE"), by_name("HELP"));
+        let suffix = |kind: &str| if kind == "counter" { "_total" } else { "" };
         let describe = |(name, kind): (&&str, &&str)| {
-            [format!("{name}{}", ending(kind)), (*kind).to_owned(), helps[name].to_owned()]
+            [format!("{name}{}", suffix(kind)), (*kind).to_owned(), helps[name].to_owned()]
         };
         types.iter().map(describe).collect()
     }
@@ -103,7 +103,7 @@ fn what_clients_did_is_counted() {
     assert_eq!(page.sum("milena_topic_sent_bytes_total", &topic), bytes);
     assert!(page.sum("milena_response_size_bytes_sum", "api=\"Fetch\"") > bytes);
     assert!(page.sum("milena_sent_bytes_total", "") > bytes);
-    eventually("every connection counted out", PATIENCE, || {
+    eventually("all connections to be counted as closed", PATIENCE, || {
         let page = Page::of(&broker);
         let accepted = page.sum("milena_connections_accepted_total", "PLAINTEXT");
         let closed = page.sum("milena_connections_closed_total", "PLAINTEXT");
@@ -111,7 +111,7 @@ fn what_clients_did_is_counted() {
     });
     broker.restart().unwrap();
     let page = Page::of(&broker);
-    assert_eq!(page.sum("milena_topic_received_records_total", &topic), 0, "counters begin with the process");
+    assert_eq!(page.sum("milena_topic_received_records_total", &topic), 0, "counters reset on restart");
     assert_eq!(page.sum("milena_partition_log_end_offset", &topic), RECORDS as u64);
 }
 
@@ -203,7 +203,7 @@ fn commit(stream: &mut std::net::TcpStream) {
             ..Default::default()
         };
         let request = OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
-        let answer = frame::exchange(stream, 8, &request).unwrap();
-        (found.error_code == 0 && answer.topics[0].partitions[0].error_code == 0).then_some(())
+        let response = frame::exchange(stream, 8, &request).unwrap();
+        (found.error_code == 0 && response.topics[0].partitions[0].error_code == 0).then_some(())
     });
 }

@@ -1,5 +1,5 @@
-//! Consumer groups (KIP-848) and share groups (KIP-932): Apache Kafka and Milena get the same requests and must answer alike, and
-//! each goes on with the groups in the other's data directory.
+//! Tests consumer groups (KIP-848) and share groups (KIP-932). Apache Kafka and Milena get the same requests and must return the
+//! same responses. Each must also continue the groups in the other's data directory.
 
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -27,10 +27,10 @@ const SETTINGS: [(&str, &str); 8] = [
 ];
 /// Each topic with its number of partitions.
 const TOPICS: [(&str, i32); 4] = [("four", 4), ("two", 2), ("jobs", 1), ("decided", 1)];
-/// Fields that may differ: words for people, and the interval, which is short while a member waits.
+/// Fields that may differ: error messages, and the heartbeat interval, which is short while a member waits.
 const FREE: [&str; 2] = ["error_message: ", "heartbeat_interval_ms: "];
 
-/// A broker, and its answers so far.
+/// A broker and a transcript of its responses.
 struct Stage {
     broker: TestBroker,
     stream: RefCell<TcpStream>,
@@ -42,21 +42,21 @@ impl Stage {
     fn start(flavor: Flavor) -> Self {
         let broker = TestBroker::start_with(flavor, &SETTINGS).unwrap();
         let stream = frame::connect(&broker.bootstrap()).unwrap().into();
-        let mut stage = Self { broker, stream, ids: Vec::new(), transcript: RefCell::default() };
+        let mut fixture = Self { broker, stream, ids: Vec::new(), transcript: RefCell::default() };
         let topics = TOPICS.map(|(name, num_partitions)| create_topics::CreatableTopic {
             name: name.into(),
             num_partitions,
             replication_factor: 1,
             ..Default::default()
         });
-        let created = stage.ask(&CreateTopicsRequest {
+        let created = fixture.ask(&CreateTopicsRequest {
             topics: topics.into(),
             timeout_ms: 30_000,
             validate_only: false,
         });
-        stage.ids = created.topics.iter().map(|topic| (topic.name.to_string(), topic.topic_id)).collect();
-        stage.await_coordinator();
-        stage
+        fixture.ids = created.topics.iter().map(|topic| (topic.name.to_string(), topic.topic_id)).collect();
+        fixture.await_coordinator();
+        fixture
     }
 
     fn await_coordinator(&self) {
@@ -92,21 +92,21 @@ impl Stage {
         frame::exchange(&mut self.stream.borrow_mut(), version, request).unwrap()
     }
 
-    /// Adds an answer to the transcript, with the place of the call.
+    /// Adds a response to the transcript, with the caller's source location.
     #[track_caller]
-    fn note(&self, answer: impl Debug) {
-        let text = format!("{answer:#?}");
-        let (mut lines, mut kept) = (text.lines().map(str::trim), std::panic::Location::caller().to_string());
+    fn note(&self, response: impl Debug) {
+        let text = format!("{response:#?}");
+        let (mut lines, mut entry) = (text.lines().map(str::trim), std::panic::Location::caller().to_string());
         while let Some(line) = lines.next() {
             match FREE.iter().any(|field| line.contains(field)) {
                 true if line.ends_with('(') => drop(lines.nth(1)),
                 true => {}
-                false => kept.extend([" ", line]),
+                false => entry.extend([" ", line]),
             }
         }
         self.transcript
             .borrow_mut()
-            .push(self.ids.iter().fold(kept, |text, (name, id)| text.replace(&id.to_string(), name)));
+            .push(self.ids.iter().fold(entry, |text, (name, id)| text.replace(&id.to_string(), name)));
     }
 
     #[track_caller]
@@ -114,7 +114,7 @@ impl Stage {
         self.note(self.ask(request));
     }
 
-    /// The type and the state of a group.
+    /// Records the type and state of a group.
     #[track_caller]
     fn list(&self, group: &str) {
         self.note(
@@ -127,7 +127,7 @@ impl Stage {
         self.show(&DeleteGroupsRequest { groups_names: vec![group.into()] });
     }
 
-    /// Appends a batch of so many records to `jobs`.
+    /// Appends a batch of `count` records to `jobs`.
     fn produce(&self, count: usize) {
         let (mut batch, timestamp) = (BatchBuilder::default(), Timestamp::NONE);
         (0..count)
@@ -153,29 +153,29 @@ fn assert_alike([expected, found]: [Vec<String>; 2]) {
     let differences: String =
         pairs.map(|(expected, found)| format!("expected {expected}\n   found {found}\n")).collect();
     assert!(differences.is_empty() && expected.len() == found.len(), "{differences}");
-    eprintln!("{} answers are alike", found.len());
+    eprintln!("{} responses match", found.len());
 }
 
 /// Pitfall 34.
 #[test]
 fn groups_are_answered_as_by_apache_kafka() {
     assert_alike([Flavor::Kafka, Flavor::Milena].map(|flavor| {
-        let stage = Stage::start(flavor);
-        consumer::SCRIPTS.iter().chain(&share::SCRIPTS).for_each(|script| script(&stage));
-        stage.transcript.take()
+        let fixture = Stage::start(flavor);
+        consumer::SCRIPTS.iter().chain(&share::SCRIPTS).for_each(|script| script(&fixture));
+        fixture.transcript.take()
     }));
 }
 
-/// With another hash of the metadata, or a record that is read otherwise, epochs or deliveries would differ.
+/// A different metadata hash, or a record that is decoded differently, would change the epochs or deliveries.
 #[test]
 fn groups_go_on_in_apache_kafka_and_back_as_if_they_had_stayed() {
     assert_alike([Flavor::Milena, Flavor::Kafka].map(|visited| {
-        let mut stage = Stage::start(Flavor::Milena);
-        for (turn, next) in [Some(visited), Some(Flavor::Milena), None].into_iter().enumerate() {
-            consumer::goes_on(&stage, turn);
-            share::goes_on(&stage, turn);
-            next.into_iter().for_each(|flavor| stage.hand_to(flavor));
+        let mut fixture = Stage::start(Flavor::Milena);
+        for (phase, next) in [Some(visited), Some(Flavor::Milena), None].into_iter().enumerate() {
+            consumer::goes_on(&fixture, phase);
+            share::goes_on(&fixture, phase);
+            next.into_iter().for_each(|flavor| fixture.hand_to(flavor));
         }
-        stage.transcript.take()
+        fixture.transcript.take()
     }));
 }

@@ -1,4 +1,4 @@
-//! The rule for the names of new topics binds every way in which one can be made, but for topics of Kafka itself.
+//! The naming rule for new topics applies to every way of creating a topic. Kafka's internal topics are exempt.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};

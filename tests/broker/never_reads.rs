@@ -1,4 +1,4 @@
-//! A client that asks and never reads: the broker keeps a bounded amount for it and serves the others.
+//! Tests clients that send requests and never read responses. The broker limits their memory and keeps serving other clients.
 
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
@@ -10,12 +10,12 @@ use milena_protocol::messages::{DescribeConfigsRequest, FetchRequest, MetadataRe
 use milena_tests::{Flavor, TestBroker, frame, java};
 
 const TOPIC: &str = "heavy";
-/// What all such clients may cost together, in bytes.
+/// Maximum memory growth for all these clients together, in bytes.
 const MEMORY_GROWTH_BYTES_MAX: u64 = 96 * 1024 * 1024;
 const CLIENTS: usize = 8;
-/// Requests that each client tries to send; each asks for all the data.
+/// Number of requests that each client tries to send. Each request fetches all the data.
 const REQUESTS: usize = 200_000;
-/// A write that waits so long shows that the broker stopped reading.
+/// A write that blocks for this long shows that the broker stopped reading.
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 
 #[test]
@@ -29,7 +29,7 @@ fn client_that_never_reads_is_not_read_from_either() {
         let mut stream = frame::connect(&broker.bootstrap()).unwrap();
         stream.set_write_timeout(Some(WRITE_PATIENCE)).unwrap();
         let sent = (0..REQUESTS).take_while(|_| stream.write_all(&request).is_ok()).count();
-        assert!(sent < REQUESTS, "the broker read {sent} requests whose answers nobody reads");
+        assert!(sent < REQUESTS, "the broker read {sent} requests although the client reads no response");
         clients.push(stream);
     }
     let grown = broker.process().resident_bytes().saturating_sub(before);
@@ -39,12 +39,12 @@ fn client_that_never_reads_is_not_read_from_either() {
     let started = Instant::now();
     let mut other = frame::connect(&broker.bootstrap()).unwrap();
     frame::exchange(&mut other, 12, &MetadataRequest::default()).unwrap();
-    let answer = frame::exchange(&mut other, 11, &fetch()).unwrap();
-    assert_eq!(answer.responses[0].partitions[0].error_code, 0);
+    let response = frame::exchange(&mut other, 11, &fetch()).unwrap();
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
     assert!(started.elapsed() < Duration::from_secs(10), "others waited {:?}", started.elapsed());
 }
 
-/// The answers are large and finished at once, so none may be made before the one ahead of it was read.
+/// These responses are large and ready at once, so the broker must not build one before the previous one was read.
 #[test]
 fn answers_of_small_requests_do_not_pile_up() {
     let mut broker = TestBroker::start().unwrap();
@@ -55,11 +55,11 @@ fn answers_of_small_requests_do_not_pile_up() {
         include_documentation: true,
         include_synonyms: true,
     };
-    let mut asker = frame::connect(&broker.bootstrap()).unwrap();
-    let answer = frame::exchange(&mut asker, 4, &describe(1_000)).unwrap();
-    assert!(answer.results[0].configs.len() > 100);
+    let mut connection = frame::connect(&broker.bootstrap()).unwrap();
+    let response = frame::exchange(&mut connection, 4, &describe(1_000)).unwrap();
+    assert!(response.results[0].configs.len() > 100);
     if broker.flavor() == Flavor::Milena {
-        assert_eq!(answer.results.len(), 1, "what is asked twice is answered once");
+        assert_eq!(response.results.len(), 1, "a duplicate resource is described once");
     }
     let before = broker.process().resident_bytes();
     let requests = frame::request_bytes(1, 4, &describe(1)).repeat(1_000);
@@ -67,7 +67,7 @@ fn answers_of_small_requests_do_not_pile_up() {
         .map(|_| {
             let mut stream = frame::connect(&broker.bootstrap()).unwrap();
             stream.write_all(&requests).unwrap();
-            // The first answer is on its way; what is made ahead of its reading is made by now.
+            // Once the first response arrives, the broker has built all responses that it builds in advance.
             stream.read_exact(&mut [0; 4]).unwrap();
             stream
         })
@@ -79,7 +79,7 @@ fn answers_of_small_requests_do_not_pile_up() {
     drop(clients);
 }
 
-/// Produces 20 MB by Kafka's own producer.
+/// Produces 20 MB with Kafka's Java producer.
 fn fill(broker: &TestBroker) {
     let bootstrap = broker.bootstrap();
     let create = ["--bootstrap-server", &bootstrap, "--create", "--topic", TOPIC, "--partitions", "1"];

@@ -1,5 +1,4 @@
-//! What clients trip over before the first record: versions, topics, configurations, connections. The list is
-//! `docs/pitfalls.md`.
+//! Behavior that clients depend on before their first record: versions, topics, configs and connections. See `docs/pitfalls.md`.
 
 use std::net::TcpStream;
 use std::ops::RangeInclusive;
@@ -21,10 +20,10 @@ use milena_tests::{Flavor, TestBroker, eventually, frame};
 use crate::PATIENCE;
 
 const TOPIC: &str = "truck_gps";
-/// Cloud load balancers forget a silent flow after this time.
+/// Cloud load balancers drop an idle connection after this many seconds.
 const FLOW_FORGOTTEN_S: u64 = 350;
 
-/// What kafkajs speaks at most: it never looks at the broker's minimum.
+/// The highest version of each API that kafkajs uses. It ignores the broker's minimum version.
 const KAFKAJS_MAX: [(i16, i16); 19] = [
     (0, 7),
     (1, 11),
@@ -46,7 +45,7 @@ const KAFKAJS_MAX: [(i16, i16); 19] = [
     (32, 2),
     (37, 0),
 ];
-/// What the newest clients need at least: one API behind it and they connect to nothing.
+/// The minimum versions that the newest clients need. They cannot connect if any of these APIs is older.
 const FLOOR: [(i16, i16); 12] =
     [(0, 9), (1, 15), (2, 8), (3, 12), (8, 9), (9, 8), (10, 4), (11, 9), (12, 4), (13, 5), (14, 5), (18, 3)];
 
@@ -98,7 +97,7 @@ impl Client {
         self.call(4, &request).results.remove(0)
     }
 
-    /// Changes `cleanup.policy`, or whatever `key` is, of the topic.
+    /// Applies an incremental config operation to `key` on the topic.
     fn alter(&mut self, key: &str, operation: i8, value: Option<&str>) -> ErrorCode {
         let config =
             AlterableConfig { name: key.into(), config_operation: operation, value: value.map(Into::into) };
@@ -108,16 +107,16 @@ impl Client {
         ErrorCode::from(self.call(1, &request).responses[0].error_code)
     }
 
-    fn await_policy(&mut self, wanted: &str) {
-        eventually(wanted, PATIENCE, || {
+    fn await_policy(&mut self, expected: &str) {
+        eventually(expected, PATIENCE, || {
             let described = self.describe(2, TOPIC);
             let policy = described.configs.iter().find(|config| config.name == "cleanup.policy").unwrap();
-            (policy.value.as_deref() == Some(wanted)).then_some(())
+            (policy.value.as_deref() == Some(expected)).then_some(())
         });
     }
 }
 
-/// Pitfalls 3, 4 and 5: the advertised versions begin where old clients end and reach to where new ones begin.
+/// Pitfalls 3, 4 and 5: the advertised ranges include the highest versions of old clients and the lowest versions of new clients.
 #[test]
 fn advertised_versions_serve_old_and_new_clients() {
     let broker = TestBroker::start().unwrap();
@@ -133,7 +132,7 @@ fn advertised_versions_serve_old_and_new_clients() {
     for (key, floor) in FLOOR {
         assert!(*range(key).end() >= floor, "key {key}: new clients need {floor}, not {:?}", range(key));
     }
-    // Produce 0 to 2 are said for librdkafka's sake, and end the connection.
+    // Produce versions 0 to 2 are advertised only for librdkafka. Using them closes the connection.
     for version in 0..3 {
         let mut stream = frame::connect(&broker.bootstrap()).unwrap();
         let mut bytes =
@@ -146,8 +145,8 @@ fn advertised_versions_serve_old_and_new_clients() {
     }
 }
 
-/// Pitfall 2: the answer to ApiVersions has the header without tags, at every version; others have it where they are
-/// flexible. `tests/golden/headers.rs` says the same of every API.
+/// Pitfall 2: the ApiVersions response header has no tagged fields in any version. Other response headers have them in flexible
+/// versions. `tests/golden/headers.rs` checks this for every API.
 #[test]
 fn api_versions_is_answered_below_the_plain_header() {
     let broker = TestBroker::start().unwrap();
@@ -155,24 +154,24 @@ fn api_versions_is_answered_below_the_plain_header() {
     for version in 0..=4 {
         let request = frame::request_bytes(0x0506_0708, version, &hello());
         std::io::Write::write_all(&mut client.0, &request).unwrap();
-        let answer = frame::read_frame(&mut client.0).unwrap();
-        assert_eq!(answer[..6], [5, 6, 7, 8, 0, 0], "correlation id, then the error of version {version}");
-        let count = if version < 3 { answer[9] } else { answer[6] - 1 };
+        let response = frame::read_frame(&mut client.0).unwrap();
+        assert_eq!(response[..6], [5, 6, 7, 8, 0, 0], "correlation id, then the error of version {version}");
+        let count = if version < 3 { response[9] } else { response[6] - 1 };
         assert_eq!(usize::from(count), client.advertised().len());
     }
     for version in 8..=13 {
         let request = MetadataRequest { topics: Some(vec![]), ..MetadataRequest::default() };
         let request = frame::request_bytes(0x0506_0708, version, &request);
         std::io::Write::write_all(&mut client.0, &request).unwrap();
-        let answer = frame::read_frame(&mut client.0).unwrap();
-        assert_eq!(answer[..4], [5, 6, 7, 8]);
+        let response = frame::read_frame(&mut client.0).unwrap();
+        assert_eq!(response[..4], [5, 6, 7, 8]);
         // Then the tags of the header, the throttle time, and the number of brokers.
         let rest: &[u8] = if version < 9 { &[0, 0, 0, 0, 0, 0, 0, 1] } else { &[0, 0, 0, 0, 0, 2] };
-        assert!(answer[4..].starts_with(rest), "version {version}: {:?}", &answer[..16]);
+        assert!(response[4..].starts_with(rest), "version {version}: {:?}", &response[..16]);
     }
 }
 
-/// Pitfall 6: who says Fetch and Produce 13 or OffsetCommit 10 says topic ids too.
+/// Pitfall 6: a broker that advertises Fetch 13, Produce 13 or OffsetCommit 10 must also return topic ids.
 #[test]
 fn topic_ids_are_told_by_whoever_asks_for_them() {
     let broker = TestBroker::start().unwrap();
@@ -190,22 +189,22 @@ fn topic_ids_are_told_by_whoever_asks_for_them() {
     }
 }
 
-/// Pitfall 8: what was created is there for every connection once the answer is out, and does not vanish again.
-/// Apache Kafka answers when its controller has it, which may be before its broker does.
+/// Pitfall 8: after the response, a new topic or partition is visible on every connection and stays visible. Apache Kafka
+/// responds when its controller has the change, which may be before its broker has it.
 #[test]
 fn created_topics_and_partitions_are_there_at_once() {
     let broker = TestBroker::start().unwrap();
     let (mut creator, mut other) = (Client::new(&broker), Client::new(&broker));
     let mut shows = |name: &str, count: usize| {
-        let mut seen = || {
+        let mut state = || {
             let topic = other.metadata(12, name, false);
             let led = topic.partitions.iter().filter(|p| p.leader_id == 1 && p.error_code == 0).count();
             (ErrorCode::from(topic.error_code), led)
         };
         if broker.flavor() == Flavor::Kafka {
-            eventually("the topic", PATIENCE, || (seen() == (ErrorCode::None, count)).then_some(()));
+            eventually("the topic", PATIENCE, || (state() == (ErrorCode::None, count)).then_some(()));
         }
-        assert_eq!(seen(), (ErrorCode::None, count), "{name}");
+        assert_eq!(state(), (ErrorCode::None, count), "{name}");
     };
     for index in 0..20 {
         let name = format!("topic-{index}");
@@ -219,8 +218,8 @@ fn created_topics_and_partitions_are_there_at_once() {
     }
 }
 
-/// Pitfall 39: every key comes with its source and what it stands in for; lists are appended to and subtracted from;
-/// a request that is refused leaves the broker serving.
+/// Pitfall 39: every key has its source and synonyms. Lists support append and subtract. The broker keeps serving after a
+/// rejected request.
 #[test]
 fn configurations_tell_their_source_and_take_list_operations() {
     const DYNAMIC_TOPIC: i8 = 1;
@@ -265,7 +264,7 @@ fn configurations_tell_their_source_and_take_list_operations() {
     client.await_policy("delete");
 }
 
-/// Pitfall 40: a topic is created by asking for it where both sides allow it, and only there.
+/// Pitfall 40: Metadata auto-creates a topic only if both the client and the broker allow it.
 #[test]
 fn asking_creates_a_topic_only_where_it_may() {
     let mut broker = TestBroker::start().unwrap();
@@ -276,14 +275,14 @@ fn asking_creates_a_topic_only_where_it_may() {
         for _ in 0..3 {
             assert_eq!(client.metadata(version, &name, false).error_code, unknown, "version {version}");
         }
-        let mut told = Vec::new();
+        let mut codes = Vec::new();
         eventually("the topic", PATIENCE, || {
             let topic = client.metadata(version, &name, true);
-            told.push(ErrorCode::from(topic.error_code));
+            codes.push(ErrorCode::from(topic.error_code));
             (topic.error_code == 0 && topic.partitions[0].error_code == 0).then_some(())
         });
         let retriable = [ErrorCode::None, ErrorCode::LeaderNotAvailable, ErrorCode::UnknownTopicOrPartition];
-        assert!(told.iter().all(|code| retriable.contains(code)), "{told:?}");
+        assert!(codes.iter().all(|code| retriable.contains(code)), "{codes:?}");
     }
     assert_eq!(client.metadata(12, "not/a/name", true).error_code, ErrorCode::InvalidTopicException.code());
     broker.restart_with(&[("auto.create.topics.enable", "false")]).unwrap();
@@ -295,8 +294,8 @@ fn asking_creates_a_topic_only_where_it_may() {
     }
 }
 
-/// Pitfall 43: an idle connection is ended by the broker, and a silent one is kept awake before load balancers forget
-/// it. The kernel shows the timer of each socket.
+/// Pitfall 43: the broker closes idle connections, and sends TCP keepalives before a load balancer would drop the connection. The
+/// test reads the socket's keepalive timer from the kernel.
 #[test]
 fn silent_connections_are_probed_and_idle_ones_ended() {
     let broker = TestBroker::start_with(Flavor::wanted(), &[("connections.max.idle.ms", "15000")]).unwrap();
@@ -309,14 +308,14 @@ fn silent_connections_are_probed_and_idle_ones_ended() {
     client.0.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut rest = Vec::new();
     client.0.read_to_end(&mut rest).unwrap();
-    assert!(rest.is_empty(), "ended without a word");
+    assert!(rest.is_empty(), "the broker must close without sending data");
 }
 
 fn hello() -> ApiVersionsRequest {
     ApiVersionsRequest { client_software_name: "harness".into(), client_software_version: "1".into() }
 }
 
-/// Seconds until the broker's end of this connection is probed, from the kernel's table of sockets.
+/// Returns the seconds until the broker's socket sends a keepalive probe, from the kernel's socket table.
 fn keepalive_timer(client: &TcpStream) -> u64 {
     const KEEPALIVE: &str = "02";
     const TICKS_PER_SECOND: u64 = 100;

@@ -1,4 +1,4 @@
-//! The users that certificates of clients stand for.
+//! Tests the mapping from client certificates to principals.
 
 use std::path::Path;
 
@@ -12,7 +12,8 @@ use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker};
 use tempfile::TempDir;
 
-/// Common names of certificates, and the users of Java's words for their subjects. A rule maps plain words to capitals.
+/// Certificate common names and the principals that Java derives from their subjects. A mapping rule converts simple names to
+/// upper case.
 const USERS: [(&str, &str); 4] = [
     ("alice", "ALICE"),
     ("Müller, Anna", r"CN=Müller\, Anna,O=Milena"),
@@ -20,7 +21,7 @@ const USERS: [(&str, &str); 4] = [
     (r#"back\slash "<x>""#, r#"CN=back\\slash \"\<x\>\",O=Milena"#),
 ];
 
-/// A value as a properties file has it, for Java too.
+/// Escapes a value for a Java properties file.
 fn property(value: &str) -> String {
     let letter = |letter: char| match letter {
         '\\' => r"\\".to_owned(),
@@ -30,11 +31,11 @@ fn property(value: &str) -> String {
     value.chars().map(letter).collect()
 }
 
-/// Creates a topic with the certificate of the store `name`.
-async fn create(address: &str, folder: &Path, name: &str, topic: &str) -> ErrorCode {
+/// Creates a topic, authenticating with the certificate in the key store `name`.
+async fn create(address: &str, dir: &Path, name: &str, topic: &str) -> ErrorCode {
     let location = |key: &str| match key {
-        "ssl.keystore.location" => Some(folder.join(name).to_string_lossy().into_owned()),
-        "ssl.truststore.location" => Some(folder.join("authority.pem").to_string_lossy().into_owned()),
+        "ssl.keystore.location" => Some(dir.join(name).to_string_lossy().into_owned()),
+        "ssl.truststore.location" => Some(dir.join("authority.pem").to_string_lossy().into_owned()),
         _ => None,
     };
     let tls = Tls::new(&TlsSettings::read(&location).unwrap()).unwrap();
@@ -48,11 +49,11 @@ async fn create(address: &str, folder: &Path, name: &str, topic: &str) -> ErrorC
 
 #[tokio::test]
 async fn subjects_of_certificates_are_users() {
-    let folder = TempDir::new().unwrap();
-    let authority = Authority::new("ours").unwrap();
-    let trust = authority.trust_store(folder.path(), Format::Pem).unwrap();
-    let issued = authority.issue("broker", &["localhost", "127.0.0.1"]).unwrap();
-    let keys = issued.key_store(folder.path(), "broker", Format::Pem).unwrap();
+    let dir = TempDir::new().unwrap();
+    let ca = Authority::new("ours").unwrap();
+    let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
+    let issued = ca.issue("broker", &["localhost", "127.0.0.1"]).unwrap();
+    let keys = issued.key_store(dir.path(), "broker", Format::Pem).unwrap();
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let advertised = format!("PLAINTEXT://{{client}},CERTIFIED://{address}");
     let listeners = format!("{advertised},CONTROLLER://{{controller}}");
@@ -73,10 +74,10 @@ async fn subjects_of_certificates_are_users() {
     let _broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
     for (number, (name, user)) in USERS.into_iter().enumerate() {
         let (store, topic) = (format!("client-{number}"), format!("topic-{number}"));
-        authority.issue(name, &[]).unwrap().key_store(folder.path(), &store, Format::Pem).unwrap();
-        assert_eq!(create(&address, folder.path(), &store, &topic).await, ErrorCode::None, "{user}");
+        ca.issue(name, &[]).unwrap().key_store(dir.path(), &store, Format::Pem).unwrap();
+        assert_eq!(create(&address, dir.path(), &store, &topic).await, ErrorCode::None, "{user}");
     }
-    authority.issue("stranger", &[]).unwrap().key_store(folder.path(), "stranger", Format::Pem).unwrap();
-    let refused = create(&address, folder.path(), "stranger", "refused").await;
-    assert_eq!(refused, ErrorCode::TopicAuthorizationFailed);
+    ca.issue("stranger", &[]).unwrap().key_store(dir.path(), "stranger", Format::Pem).unwrap();
+    let rejected = create(&address, dir.path(), "stranger", "refused").await;
+    assert_eq!(rejected, ErrorCode::TopicAuthorizationFailed);
 }

@@ -1,6 +1,6 @@
-//! Quotas of clients: who is held back, how, and who is not. Runs against Apache Kafka too (`MILENA_TEST_BROKER=kafka`), but for
-//! what is better here: a changed quota lets clients go on at once, a client that leaves is noticed, a muted one is not idle,
-//! and a batch that is larger than a quota allows at once arrives late rather than never.
+//! Tests which clients are throttled by quotas, and how. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`), except
+//! where Milena behaves better: a quota change unmutes clients at once, a disconnect of a muted client is detected, a muted
+//! client does not count as idle, and a batch that is larger than the quota's burst is still delivered eventually.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -30,14 +30,14 @@ use crate::PATIENCE;
 mod rates;
 
 const TOPIC: &str = "limited";
-/// How long to watch that nothing is read.
+/// How long to wait to confirm that the broker does not read from a connection.
 const SILENCE: Duration = Duration::from_millis(700);
 const PRODUCED: &str = "producer_byte_rate";
 const FETCHED: &str = "consumer_byte_rate";
 const TIME: &str = "request_percentage";
 const MUTATIONS: &str = "controller_mutation_rate";
 
-/// A connection of a client that calls itself `id`.
+/// A connection with the client id `id`.
 struct Client {
     stream: TcpStream,
     id: &'static str,
@@ -62,21 +62,21 @@ impl Client {
         self.answer::<R>(version).unwrap()
     }
 
-    /// Asks for something small; the answer comes once the connection is read again.
+    /// Sends a small request. The response arrives once the connection is unmuted.
     fn ping(&mut self) {
         self.ask(0, &ApiVersionsRequest::default());
     }
 
     fn produce(&mut self, bytes: usize) -> ProduceResponse {
-        let answer = self.ask(9, &produce(bytes, 1));
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "{answer:?}");
-        answer
+        let response = self.ask(9, &produce(bytes, 1));
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "{response:?}");
+        response
     }
 
-    /// Produces until the broker asks for a pause, which it names in milliseconds. Apache Kafka takes quotas over a moment
-    /// after they were set.
+    /// Produces until the response has a throttle time, and returns it in milliseconds. Apache Kafka applies a new quota with a
+    /// short delay.
     fn produce_until_throttled(&mut self, bytes: usize) -> u64 {
-        eventually("a pause", PATIENCE, || {
+        eventually("throttling", PATIENCE, || {
             u64::try_from(self.produce(bytes).throttle_time_ms).ok().filter(|pause_ms| *pause_ms > 0)
         })
     }
@@ -89,8 +89,8 @@ impl Client {
     }
 }
 
-fn base_offset(answer: &ProduceResponse) -> i64 {
-    answer.responses[0].partition_responses[0].base_offset
+fn base_offset(response: &ProduceResponse) -> i64 {
+    response.responses[0].partition_responses[0].base_offset
 }
 
 fn produce(bytes: usize, acks: i16) -> ProduceRequest {
@@ -114,27 +114,27 @@ fn topic(name: &str, num_partitions: i32) -> CreateTopicsRequest {
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false }
 }
 
-/// A broker with a topic, which lets a burst of one second through.
+/// Starts a broker with one topic. Its quotas allow a burst of one second.
 fn start(flavor: Flavor, settings: &[(&str, &str)]) -> TestBroker {
     let burst = [("quota.window.num", "2"), ("controller.quota.window.num", "2")];
     let broker = TestBroker::start_with(flavor, &[&burst, settings].concat()).unwrap();
     let mut client = Client::new(&broker, "setup");
     assert_eq!(client.ask(7, &topic(TOPIC, 1)).topics[0].error_code, 0);
-    // Kafka answers the creation before the partition has its leader.
+    // Kafka responds to CreateTopics before the partition has a leader.
     eventually("a leader", PATIENCE, || {
-        let answer = client.ask(9, &produce(1, 1));
-        (answer.responses[0].partition_responses[0].error_code == 0).then_some(())
+        let response = client.ask(9, &produce(1, 1));
+        (response.responses[0].partition_responses[0].error_code == 0).then_some(())
     });
     broker
 }
 
-/// Runs what an administrator does.
-fn administer<T>(broker: &TestBroker, ask: impl AsyncFnOnce(&Admin) -> T) -> T {
+/// Runs an operation with an admin client.
+fn administer<T>(broker: &TestBroker, operation: impl AsyncFnOnce(&Admin) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(ask(&Admin::new([broker.bootstrap()], Options::default())))
+    runtime.block_on(operation(&Admin::new([broker.bootstrap()], Options::default())))
 }
 
-/// Sets a quota of clients that call themselves `name`, or of an address; `None` removes it.
+/// Sets a quota for a client id or an IP address. `None` removes the quota.
 fn limit(broker: &TestBroker, (kind, name): (&str, &str), key: &str, value: Option<f64>) {
     let entity = [(kind.to_owned(), Some(name.to_owned()))].into();
     let change = (entity, [(key.to_owned(), value)].into());
@@ -148,14 +148,14 @@ fn client_above_its_quota_is_answered_at_once_and_then_not_read() {
     let broker = start(Flavor::wanted(), &[]);
     limit(&broker, ("client-id", "slow"), PRODUCED, Some(100.0));
     let (mut slow, mut neighbour) = (Client::new(&broker, "slow"), Client::new(&broker, "neighbour"));
-    // An answer that came after the pause would be too late for this test.
+    // If the response came only after the throttle time, this test would time out.
     assert!(slow.produce_until_throttled(100_000) > 900_000);
     slow.send(0, &ApiVersionsRequest::default());
     slow.assert_unread();
     for _ in 0..20 {
         assert_eq!(neighbour.produce(100_000).throttle_time_ms, 0);
     }
-    // Who does not look at the answer, or gets none, is held back all the same.
+    // A client that ignores the response, or gets none, is also muted.
     let mut deaf = Client::new(&broker, "slow");
     deaf.send(9, &produce(1, 0));
     deaf.send(0, &ApiVersionsRequest::default());
@@ -181,7 +181,7 @@ fn client_goes_on_after_its_pause() {
             break started.elapsed().as_secs_f64() * 1000.0 / f64::from(pause_ms);
         }
     };
-    assert!(pause >= 1.0, "{pause} of the pause");
+    assert!(pause >= 1.0, "{pause} of the throttle time");
 }
 
 #[test]
@@ -192,10 +192,10 @@ fn muted_client_is_not_idle_and_is_missed_when_it_leaves() {
     assert!(slow.produce_until_throttled(50_000) > 3_000);
     slow.ping();
     slow.produce_until_throttled(800_000);
-    // Sent before it leaves, and served.
+    // A request that is sent before the disconnect is still processed.
     slow.send(9, &produce(1, 0));
     drop(slow);
-    eventually("an end of the connection", PATIENCE, || {
+    eventually("the connection to close", PATIENCE, || {
         let page = broker.metrics().unwrap();
         page.lines().find(|line| *line == "milena_connections{listener=\"PLAINTEXT\"} 0").map(drop)
     });
@@ -227,13 +227,13 @@ impl Reader {
             topics: vec![topic],
             ..FetchRequest::default()
         };
-        let answer = self.client.ask(12, &request);
-        assert_eq!(answer.error_code, 0, "{answer:?}");
-        self.session = (answer.session_id, if answer.session_id == 0 { 0 } else { session_epoch + 1 });
-        let records = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let response = self.client.ask(12, &request);
+        assert_eq!(response.error_code, 0, "{response:?}");
+        self.session = (response.session_id, if response.session_id == 0 { 0 } else { session_epoch + 1 });
+        let records = response.responses.iter().flat_map(|topic| &topic.partitions);
         for records in records.filter_map(|partition| partition.records.as_ref()) {
             let Records::Bytes(batches) = records else { panic!("a slice of a file") };
-            // One record each. Apache Kafka cuts the last batch where the answer is full.
+            // Each batch has one record. Apache Kafka truncates the last batch at the response size limit.
             let mut rest = &batches[..];
             while let Some((header, behind)) = rest.split_at_checked(12) {
                 let length = i32::from_be_bytes(*header.last_chunk().unwrap());
@@ -242,16 +242,16 @@ impl Reader {
                 rest = next;
             }
         }
-        answer
+        response
     }
 }
 
-/// An answer above the quota is empty, keeps the session, and the records come later.
+/// A throttled fetch response is empty and keeps the session. The records arrive later.
 #[test]
 fn small_quota_still_gets_every_record() {
     let broker = start(Flavor::wanted(), &[]);
     let mut writer = Client::new(&broker, "writer");
-    // More than the quota allows at once never arrives from Apache Kafka.
+    // Apache Kafka never returns a batch that is larger than the quota's burst.
     let largest = if broker.flavor() == Flavor::Milena { 25_000 } else { 9_000 };
     let [.., last] = [9_000, 9_000, largest, 9_000].map(|bytes| base_offset(&writer.produce(bytes)));
     limit(&broker, ("client-id", "reader"), FETCHED, Some(10_000.0));
@@ -259,14 +259,14 @@ fn small_quota_still_gets_every_record() {
     let mut pauses = 0;
     while reader.offset <= last {
         let before = reader.session;
-        let answer = reader.fetch();
-        if answer.throttle_time_ms > 0 {
-            assert!(answer.responses.is_empty(), "{answer:?}");
-            assert_eq!(answer.session_id, before.0);
+        let response = reader.fetch();
+        if response.throttle_time_ms > 0 {
+            assert!(response.responses.is_empty(), "{response:?}");
+            assert_eq!(response.session_id, before.0);
             pauses += 1;
         }
     }
-    assert!(pauses > 0, "read without a pause");
+    assert!(pauses > 0, "the reader was never throttled");
 }
 
 #[test]
@@ -274,9 +274,9 @@ fn time_of_requests_is_limited_for_a_window_at_most() {
     let broker = start(Flavor::wanted(), &[]);
     limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
-    let pause_ms = eventually("a pause", PATIENCE, || {
-        let answer = busy.ask(12, &MetadataRequest::default());
-        (answer.throttle_time_ms > 0).then_some(answer.throttle_time_ms)
+    let pause_ms = eventually("throttling", PATIENCE, || {
+        let response = busy.ask(12, &MetadataRequest::default());
+        (response.throttle_time_ms > 0).then_some(response.throttle_time_ms)
     });
     assert!(pause_ms <= 1_000, "{pause_ms} ms");
     let idle = Client::new(&broker, "other").ask(12, &MetadataRequest::default());
@@ -289,7 +289,7 @@ fn replica_id_does_not_exempt_offset_for_leader_epoch_from_the_request_quota() {
     limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
     let request = OffsetForLeaderEpochRequest { replica_id: 7, topics: Vec::new() };
-    eventually("a pause", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
+    eventually("throttling", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
 }
 
 #[test]
@@ -312,7 +312,7 @@ fn denied_request_of_a_node_counts_against_the_request_quota() {
     let transactions = vec![AddPartitionsToTxnTransaction::default()];
     let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
     let mut busy = Client::new(&broker, "busy");
-    eventually("a pause", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
+    eventually("throttling", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
 }
 
 #[test]
@@ -321,19 +321,19 @@ fn changes_above_the_quota_are_refused_and_older_clients_wait() {
     limit(&broker, ("client-id", "maker"), MUTATIONS, Some(1.0));
     let mut maker = Client::new(&broker, "maker");
     let mut names = (0..).map(|number| format!("made-{number}"));
-    let mut refused = || {
-        eventually("a refusal", PATIENCE, || {
-            let answer = Client::new(&broker, "maker").ask(7, &topic(&names.next().unwrap(), 3));
-            let code = ErrorCode::from(answer.topics[0].error_code);
-            assert!(matches!(code, ErrorCode::None | ErrorCode::ThrottlingQuotaExceeded), "{answer:?}");
-            (code == ErrorCode::ThrottlingQuotaExceeded).then_some(answer.throttle_time_ms)
+    let mut rejected = || {
+        eventually("a rejection", PATIENCE, || {
+            let response = Client::new(&broker, "maker").ask(7, &topic(&names.next().unwrap(), 3));
+            let code = ErrorCode::from(response.topics[0].error_code);
+            assert!(matches!(code, ErrorCode::None | ErrorCode::ThrottlingQuotaExceeded), "{response:?}");
+            (code == ErrorCode::ThrottlingQuotaExceeded).then_some(response.throttle_time_ms)
         })
     };
-    assert!(refused() > 0);
+    assert!(rejected() > 0);
     let created = maker.ask(5, &topic("old", 3));
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
     assert!(created.throttle_time_ms > 0, "{created:?}");
-    // It is made, and in the way of another one.
+    // The topic was created, so creating it again fails.
     let mut other = Client::new(&broker, "other");
     assert_eq!(other.ask(7, &topic("old", 3)).topics[0].error_code, ErrorCode::TopicAlreadyExists.code());
     let delete = |names: &[&str]| DeleteTopicsRequest {
@@ -360,10 +360,10 @@ fn connections_of_an_address_are_limited() {
     };
     eventually("a connection that is not served", PATIENCE, || is_served().is_none().then_some(()));
     admin.ping();
-    eventually("one that is", PATIENCE, is_served);
+    eventually("a connection that is served", PATIENCE, is_served);
 }
 
-/// Quotas of a directory of Apache Kafka hold here, and are there when it goes back.
+/// Quotas in an Apache Kafka data directory apply in Milena, and still exist after migrating back.
 #[test]
 fn quotas_of_apache_kafka_are_obeyed_and_kept() {
     let mut broker = start(Flavor::Kafka, &[]);

@@ -1,4 +1,4 @@
-//! Produce, Fetch, ListOffsets and InitProducerId as a client meets them that knows every field.
+//! Tests Produce, Fetch, ListOffsets and InitProducerId with raw requests.
 
 use std::net::TcpStream;
 use std::time::Instant;
@@ -48,7 +48,7 @@ impl Client {
         client
     }
 
-    /// Apache Kafka creates a topic before its leader knows of it.
+    /// Apache Kafka responds to CreateTopics before the partition leader is ready.
     fn await_leader(&mut self) {
         eventually("a leader", PATIENCE, || (self.list(4, -1).error_code == 0).then_some(()));
     }
@@ -128,7 +128,7 @@ fn fill(mut builder: BatchBuilder, first: i64, count: i64) -> RecordBatch {
     builder.build()
 }
 
-/// The first and last offset of each batch.
+/// Returns the first and last offset of each batch.
 fn ranges(data: &PartitionData) -> Vec<(i64, i64)> {
     let records = data.records.clone().expect("records are never null").into_bytes().unwrap();
     let batches = batches(records).map(Result::unwrap);
@@ -276,19 +276,19 @@ fn refused_batches_carry_kafkas_codes() {
         fill(BatchBuilder::default().producer(ProducerId(1), ProducerEpoch(0), 0).transactional(), 0, 1);
     let mut large = BatchBuilder::default();
     large.push(NewRecord { value: Some(&[0; 1_100_000]), ..NewRecord::default() });
-    let mut refused = |version, acks, records: Bytes| {
+    let mut rejected = |version, acks, records: Bytes| {
         let response = client.try_produce(version, acks, records);
         assert_eq!(response.base_offset, -1);
         ErrorCode::from(response.error_code)
     };
-    assert_eq!(refused(9, 2, good.clone()), ErrorCode::InvalidRequiredAcks);
-    assert_eq!(refused(9, -1, corrupt.into()), ErrorCode::CorruptMessage);
-    assert_eq!(refused(9, -1, two.into()), ErrorCode::InvalidRecord);
-    assert_eq!(refused(9, -1, Bytes::new()), ErrorCode::InvalidRecord);
-    assert_eq!(refused(9, -1, large.build().into_bytes()), ErrorCode::MessageTooLarge);
-    assert_eq!(refused(9, -1, transactional.into_bytes()), ErrorCode::TransactionalIdAuthorizationFailed);
+    assert_eq!(rejected(9, 2, good.clone()), ErrorCode::InvalidRequiredAcks);
+    assert_eq!(rejected(9, -1, corrupt.into()), ErrorCode::CorruptMessage);
+    assert_eq!(rejected(9, -1, two.into()), ErrorCode::InvalidRecord);
+    assert_eq!(rejected(9, -1, Bytes::new()), ErrorCode::InvalidRecord);
+    assert_eq!(rejected(9, -1, large.build().into_bytes()), ErrorCode::MessageTooLarge);
+    assert_eq!(rejected(9, -1, transactional.into_bytes()), ErrorCode::TransactionalIdAuthorizationFailed);
     let zstd = mk_batch(0, 1, Compression::Zstd).into_bytes();
-    assert_eq!(refused(6, -1, zstd), ErrorCode::UnsupportedCompressionType);
+    assert_eq!(rejected(6, -1, zstd), ErrorCode::UnsupportedCompressionType);
     assert_eq!(client.fetch(13, |_| {}).high_watermark, 0);
     client.produce(&mk_batch(0, 1, Compression::None));
 }

@@ -1,5 +1,4 @@
-//! Replicas and leaders as administrators ask for them, and brokers that controllers hear of. `MILENA_TEST_BROKER=kafka`
-//! asks Apache Kafka the same.
+//! Tests reassignments, leader elections and broker registration. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::net::TcpStream;
 
@@ -19,7 +18,7 @@ use milena_tests::{TestBroker, eventually, frame};
 
 use crate::PATIENCE;
 
-/// Code and message.
+/// An error code and message.
 type Outcome = (ErrorCode, Option<String>);
 
 fn clients(broker: &TestBroker) -> TcpStream {
@@ -85,15 +84,15 @@ fn reassignments_are_judged_each_by_itself() {
     let broker = TestBroker::start().unwrap();
     let mut stream = clients(&broker);
     create(&mut stream, "t");
-    let refused = |code, message: &str| (code, Some(message.to_owned()));
+    let rejected = |code, message: &str| (code, Some(message.to_owned()));
     let includes = |rest: &str| {
         (InvalidReplicaAssignment, Some(format!("The manual partition assignment includes {rest}")))
     };
     for (topic, index, replicas, resize, expected) in [
         ("t", 0, Some(&[1][..]), true, outcome(0, None)),
         ("t", 0, None, true, (NoReassignmentInProgress, None)),
-        ("t", 7, None, true, refused(UnknownTopicOrPartition, "Unable to find partition t:7.")),
-        ("u", 0, None, true, refused(UnknownTopicOrPartition, "Unable to find a topic named u.")),
+        ("t", 7, None, true, rejected(UnknownTopicOrPartition, "Unable to find partition t:7.")),
+        ("u", 0, None, true, rejected(UnknownTopicOrPartition, "Unable to find a topic named u.")),
         ("t", 1, Some(&[]), true, includes("an empty replica list.")),
         ("t", 1, Some(&[9, 9]), true, includes("broker 9, but no such broker is registered.")),
         ("t", 1, Some(&[1, 1]), false, includes("the broker 1 more than once.")),
@@ -131,7 +130,7 @@ fn leaders_that_are_there_need_no_election() {
     assert_eq!(ErrorCode::from(call(&mut stream, 2, &unknown).error_code), ErrorCode::InvalidRequest);
 }
 
-/// A process of broker 7.
+/// Returns a registration request for broker 7.
 fn registration(cluster_id: ByteString) -> BrokerRegistrationRequest {
     let features = [
         ("metadata.version", 7, 30),
@@ -165,32 +164,32 @@ fn register(stream: &mut TcpStream, request: &BrokerRegistrationRequest) -> (Err
     (ErrorCode::from(response.error_code), response.broker_epoch)
 }
 
-/// Whether broker 7 is caught up, is fenced, should shut down, if it has seen the metadata up to `seen`.
+/// Sends a heartbeat for broker 7. Returns `is_caught_up`, `is_fenced` and `should_shut_down`.
 fn beat(
     stream: &mut TcpStream,
     broker_epoch: i64,
-    seen: i64,
+    metadata_offset: i64,
     (want_fence, want_shut_down): (bool, bool),
 ) -> Result<(bool, bool, bool), ErrorCode> {
     let request = BrokerHeartbeatRequest {
         broker_id: 7,
         broker_epoch,
-        current_metadata_offset: seen,
+        current_metadata_offset: metadata_offset,
         want_fence,
         want_shut_down,
         offline_log_dirs: Vec::new(),
         cordoned_log_dirs: None,
     };
     let response = call(stream, 1, &request);
-    let said = (response.is_caught_up, response.is_fenced, response.should_shut_down);
-    if response.error_code == 0 { Ok(said) } else { Err(ErrorCode::from(response.error_code)) }
+    let flags = (response.is_caught_up, response.is_fenced, response.should_shut_down);
+    if response.error_code == 0 { Ok(flags) } else { Err(ErrorCode::from(response.error_code)) }
 }
 
 #[test]
 fn broker_registers_with_the_controller_and_is_forgotten_again() {
     let broker = TestBroker::start().unwrap();
     let (mut clients, mut stream) = (clients(&broker), controllers(&broker));
-    // Before there is another broker that could get it.
+    // Create the topic first, so that it cannot be assigned to broker 7.
     create(&mut clients, "moved");
     let cluster = call(&mut clients, 0, &DescribeClusterRequest::default());
     let first = registration(cluster.cluster_id);
@@ -204,8 +203,8 @@ fn broker_registers_with_the_controller_and_is_forgotten_again() {
 
     let (all, stay, wait, stop) = (i64::MAX, (false, false), (true, false), (false, true));
     assert_eq!(beat(&mut stream, epoch + 1, 0, stay), Err(ErrorCode::StaleBrokerEpoch));
-    assert_eq!(beat(&mut stream, epoch, 0, stay), Ok((false, true, false)), "it has seen nothing");
-    assert_eq!(beat(&mut stream, epoch, all, wait), Ok((true, true, false)), "it does not want to");
+    assert_eq!(beat(&mut stream, epoch, 0, stay), Ok((false, true, false)), "the broker has no metadata yet");
+    assert_eq!(beat(&mut stream, epoch, all, wait), Ok((true, true, false)), "the broker requests fencing");
     assert_eq!(beat(&mut stream, epoch, all, stay), Ok((true, false, false)));
     let other = BrokerRegistrationRequest {
         incarnation_id: Uuid::from_u128(2 << 70),
@@ -220,7 +219,7 @@ fn broker_registers_with_the_controller_and_is_forgotten_again() {
     assert_eq!(reassign_to_seven(&mut clients), outcome(0, None));
     let ids = call(&mut stream, 0, &AllocateProducerIdsRequest { broker_id: 7, broker_epoch: epoch });
     assert_eq!((ids.error_code, ids.producer_id_len), (0, 1000));
-    assert_eq!(beat(&mut stream, epoch, all, stop), Ok((true, true, true)), "it leads nothing");
+    assert_eq!(beat(&mut stream, epoch, all, stop), Ok((true, true, true)), "the broker leads no partition");
 
     let unregister = UnregisterBrokerRequest { broker_id: 7 };
     assert_eq!(call(&mut clients, 0, &unregister).error_code, 0);
@@ -229,7 +228,7 @@ fn broker_registers_with_the_controller_and_is_forgotten_again() {
     assert_eq!(outcome(again.error_code, again.error_message.as_deref()), gone);
 }
 
-/// A replica moves to broker 7, which never fetches it, and comes back.
+/// Starts a reassignment to broker 7, which never fetches, and then cancels it.
 fn reassign_to_seven(stream: &mut TcpStream) -> Outcome {
     assert_eq!(reassign(stream, "moved", 0, Some(&[7]), true), outcome(0, None));
     let list = ListPartitionReassignmentsRequest { timeout_ms: 30_000, topics: None };

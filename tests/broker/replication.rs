@@ -1,4 +1,5 @@
-//! Replicas in processes of their own: what is acknowledged survives its leader, and all copies are the same bytes.
+//! Tests replication between broker processes: acknowledged records survive a leader failure, and all replicas have the same
+//! bytes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,7 +29,7 @@ use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, java};
 use crate::PATIENCE;
 
 const TOPIC: &str = "truck_gps";
-/// A broker that is silent is out of sync long before it counts as dead; each is a rack of its own.
+/// An unresponsive broker leaves the ISR long before its session expires. Each broker is in a separate rack.
 const SETTINGS: &[(&str, &str)] = &[
     ("replica.lag.time.max.ms", "3000"),
     ("broker.session.timeout.ms", "9000"),
@@ -36,13 +37,13 @@ const SETTINGS: &[(&str, &str)] = &[
     ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
 ];
 
-/// A cluster with one partition on every broker, of which two must be in sync.
+/// A cluster with one partition that has three replicas and `min.insync.replicas=2`.
 struct World {
     cluster: TestCluster,
     topic_id: Uuid,
     acknowledged: BTreeSet<String>,
     sent: usize,
-    /// Bytes that each record has beside its number.
+    /// Number of filler bytes in each record.
     padding: usize,
 }
 
@@ -51,10 +52,10 @@ impl World {
         let mut cluster = TestCluster::prepare(nodes, SETTINGS).unwrap();
         cluster.launch_all().unwrap();
         cluster.await_all();
-        let mut world =
+        let mut fixture =
             Self { cluster, topic_id: Uuid::nil(), acknowledged: BTreeSet::new(), sent: 0, padding: 0 };
-        world.create_topic();
-        world
+        fixture.create_topic();
+        fixture
     }
 
     fn brokers(&self) -> Vec<i32> {
@@ -67,7 +68,7 @@ impl World {
     fn create_topic(&mut self) {
         let config =
             |name: &str, value: &str| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
-        // In this order, so that the second leads after the first has died, and the other way round.
+        // With this order, broker 2 becomes leader when broker 1 fails, and broker 1 when broker 2 fails.
         let replicas = CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3] };
         let topic = CreatableTopic {
             name: TOPIC.into(),
@@ -77,44 +78,44 @@ impl World {
             configs: vec![config("min.insync.replicas", "2"), config("segment.bytes", "1048576")],
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let asked = self.brokers()[0];
+        let broker_id = self.brokers()[0];
         self.topic_id = eventually("the topic", PATIENCE, || {
-            let node = self.cluster.node(asked);
-            let answer = node.ask(7, &request).ok()?;
-            let created = &answer.topics[0];
+            let node = self.cluster.node(broker_id);
+            let response = node.ask(7, &request).ok()?;
+            let created = &response.topics[0];
             match ErrorCode::from(created.error_code) {
                 ErrorCode::None => Some(created.topic_id),
-                // An earlier try was carried out.
+                // An earlier attempt succeeded.
                 ErrorCode::TopicAlreadyExists => {
-                    let known = node.metadata(&[TOPIC]).ok()?.topics.pop()?;
-                    (known.error_code == 0).then_some(known.topic_id)
+                    let existing = node.metadata(&[TOPIC]).ok()?.topics.pop()?;
+                    (existing.error_code == 0).then_some(existing.topic_id)
                 }
                 _ => None,
             }
         });
     }
 
-    /// The partition as some broker but `unasked` knows it.
-    fn partition(&self, unasked: i32) -> Option<MetadataResponsePartition> {
-        let asked = self.brokers().into_iter().find(|id| *id != unasked)?;
-        let mut metadata = self.cluster.node(asked).metadata(&[TOPIC]).ok()?;
+    /// Returns the partition metadata from any broker except `excluded`.
+    fn partition(&self, excluded: i32) -> Option<MetadataResponsePartition> {
+        let broker_id = self.brokers().into_iter().find(|id| *id != excluded)?;
+        let mut metadata = self.cluster.node(broker_id).metadata(&[TOPIC]).ok()?;
         metadata.topics.pop()?.partitions.pop()
     }
 
-    fn leader(&self, unasked: i32) -> Option<i32> {
-        self.partition(unasked).map(|partition| partition.leader_id).filter(|leader| *leader >= 0)
+    fn leader(&self, excluded: i32) -> Option<i32> {
+        self.partition(excluded).map(|partition| partition.leader_id).filter(|leader| *leader >= 0)
     }
 
-    /// Who coordinates the group, as some broker but `unasked` knows it.
-    fn coordinator(&self, unasked: i32) -> Option<i32> {
-        let asked = self.brokers().into_iter().find(|id| *id != unasked)?;
+    /// Returns the group's coordinator as reported by any broker except `excluded`.
+    fn coordinator(&self, excluded: i32) -> Option<i32> {
+        let broker_id = self.brokers().into_iter().find(|id| *id != excluded)?;
         let request = FindCoordinatorRequest {
             coordinator_keys: vec!["drivers".into()],
             ..FindCoordinatorRequest::default()
         };
-        let answer = self.cluster.node(asked).ask(4, &request).ok()?;
-        let found = answer.coordinators.first().filter(|found| found.error_code == 0)?;
-        Some(found.node_id).filter(|id| *id != unasked)
+        let response = self.cluster.node(broker_id).ask(4, &request).ok()?;
+        let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
+        Some(found.node_id).filter(|id| *id != excluded)
     }
 
     fn await_isr(&self, size: usize) {
@@ -124,8 +125,8 @@ impl World {
         });
     }
 
-    /// Sends until it is acknowledged by all in-sync replicas; it may be there more than once.
-    fn produce(&mut self, unasked: i32) {
+    /// Retries one record until all in-sync replicas acknowledge it. The record may be stored more than once.
+    fn produce(&mut self, excluded: i32) {
         let value = format!("position {:05}{}", self.sent, "x".repeat(self.padding));
         self.sent += 1;
         let mut batch = BatchBuilder::default();
@@ -137,7 +138,7 @@ impl World {
         batch.push(record);
         let records = batch.build().into_bytes();
         eventually("an acknowledgement", PATIENCE, || {
-            let leader = self.leader(unasked)?;
+            let leader = self.leader(excluded)?;
             let partition = PartitionProduceData { index: 0, records: Some(Records::Bytes(records.clone())) };
             let topic = TopicProduceData {
                 name: TOPIC.into(),
@@ -146,17 +147,17 @@ impl World {
             };
             let request =
                 ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..Default::default() };
-            let answer = self.cluster.node(leader).ask(9, &request).ok()?;
-            (answer.responses[0].partition_responses[0].error_code == 0).then_some(())
+            let response = self.cluster.node(leader).ask(9, &request).ok()?;
+            (response.responses[0].partition_responses[0].error_code == 0).then_some(())
         });
         self.acknowledged.insert(value);
     }
 
-    fn produce_many(&mut self, count: usize, unasked: i32) {
-        (0..count).for_each(|_| self.produce(unasked));
+    fn produce_many(&mut self, count: usize, excluded: i32) {
+        (0..count).for_each(|_| self.produce(excluded));
     }
 
-    /// Every value that a consumer reads from broker `id`, which need not lead.
+    /// Returns every value that a consumer reads from broker `id`, which may be a follower.
     fn read_all(&self, id: i32) -> io::Result<Vec<String>> {
         let (mut stream, mut offset, mut values) =
             (frame::connect(&self.cluster.node(id).bootstrap())?, 0, Vec::new());
@@ -167,8 +168,8 @@ impl World {
                 FetchTopic { topic: TOPIC.into(), topic_id: self.topic_id, partitions: vec![partition] };
             let request =
                 FetchRequest { max_wait_ms: 0, min_bytes: 0, topics: vec![topic], ..Default::default() };
-            let answer = frame::exchange(&mut stream, 12, &request)?;
-            let data = &answer.responses[0].partitions[0];
+            let response = frame::exchange(&mut stream, 12, &request)?;
+            let data = &response.responses[0].partitions[0];
             if data.error_code != 0 {
                 return Err(io::Error::other(format!("{:?}", ErrorCode::from(data.error_code))));
             }
@@ -185,11 +186,11 @@ impl World {
         }
     }
 
-    /// The bytes of the log on a node, without what is preallocated.
+    /// Returns the bytes of the log on a node, without preallocated space.
     fn log_bytes(&self, id: i32) -> Vec<u8> {
-        let folder = self.cluster.node(id).folder().join("data").join(format!("{TOPIC}-0"));
+        let dir = self.cluster.node(id).folder().join("data").join(format!("{TOPIC}-0"));
         let mut segments: Vec<PathBuf> =
-            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+            fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
         segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
         segments.sort();
         let bytes = segments.iter().flat_map(|path| fs::read(path).unwrap()).collect::<Vec<_>>();
@@ -197,7 +198,7 @@ impl World {
         whole.flat_map(|batch| batch.into_bytes().to_vec()).collect()
     }
 
-    /// Everything acknowledged is read from every replica, and their logs are the same.
+    /// Asserts that every replica has all acknowledged records and that all logs are identical.
     fn assert_whole(&self) {
         self.await_isr(3);
         let brokers = eventually("the replicas", PATIENCE, || self.partition(-1)).replica_nodes;
@@ -218,65 +219,65 @@ const OURS: (Role, Flavor) = (Role::Combined, Flavor::Milena);
 
 #[test]
 fn acknowledged_records_survive_the_leader_that_is_killed() {
-    let mut world = World::new(&[OURS; 3]);
-    world.await_isr(3);
-    world.produce_many(50, -1);
+    let mut fixture = World::new(&[OURS; 3]);
+    fixture.await_isr(3);
+    fixture.produce_many(50, -1);
     for _ in 0..3 {
-        let leader = eventually("a leader", PATIENCE, || world.leader(-1));
-        world.cluster.kill(leader);
-        world.produce_many(30, leader);
-        world.cluster.restart(leader).unwrap();
-        world.produce_many(10, -1);
-        world.assert_whole();
+        let leader = eventually("a leader", PATIENCE, || fixture.leader(-1));
+        fixture.cluster.kill(leader);
+        fixture.produce_many(30, leader);
+        fixture.cluster.restart(leader).unwrap();
+        fixture.produce_many(10, -1);
+        fixture.assert_whole();
     }
 }
 
 #[test]
 fn orderly_stop_moves_the_leader_and_loses_nothing() {
-    let mut world = World::new(&[OURS; 3]);
-    world.await_isr(3);
+    let mut fixture = World::new(&[OURS; 3]);
+    fixture.await_isr(3);
     for id in [1, 2, 3] {
-        world.produce_many(10, -1);
-        world.cluster.stop(id);
-        world.produce_many(10, id);
-        world.cluster.restart(id).unwrap();
-        world.await_isr(3);
+        fixture.produce_many(10, -1);
+        fixture.cluster.stop(id);
+        fixture.produce_many(10, id);
+        fixture.cluster.restart(id).unwrap();
+        fixture.await_isr(3);
     }
-    world.assert_whole();
+    fixture.assert_whole();
 }
 
 #[test]
 fn deleted_records_are_deleted_on_every_replica() {
-    let mut world = World::new(&[OURS; 3]);
-    world.await_isr(3);
-    world.produce_many(10, -1);
-    let leader = world.leader(-1).unwrap();
+    let mut fixture = World::new(&[OURS; 3]);
+    fixture.await_isr(3);
+    fixture.produce_many(10, -1);
+    let leader = fixture.leader(-1).unwrap();
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 6 }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    let answer = world.cluster.node(leader).ask(2, &request).unwrap();
-    let partition = &answer.topics[0].partitions[0];
+    let response = fixture.cluster.node(leader).ask(2, &request).unwrap();
+    let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.low_watermark), (0, 6));
-    world.acknowledged = (6..10).map(|number| format!("position {number:05}")).collect();
+    fixture.acknowledged = (6..10).map(|number| format!("position {number:05}")).collect();
     for id in [1, 2, 3] {
-        world.cluster.stop(id);
-        world.cluster.restart(id).unwrap();
-        world.await_isr(3);
+        fixture.cluster.stop(id);
+        fixture.cluster.restart(id).unwrap();
+        fixture.await_isr(3);
     }
 }
 
 #[test]
 fn reassignment_moves_a_replica_under_a_throttle() {
-    let mut world = World::new(&[OURS; 4]);
-    world.await_isr(3);
-    world.padding = 20_000;
-    world.produce_many(50, -1);
-    let mut replicas = world.partition(-1).unwrap().replica_nodes;
+    let mut fixture = World::new(&[OURS; 4]);
+    fixture.await_isr(3);
+    fixture.padding = 20_000;
+    fixture.produce_many(50, -1);
+    let mut replicas = fixture.partition(-1).unwrap().replica_nodes;
     replicas[2] = (1..=4).find(|id| !replicas.contains(id)).unwrap();
     let partition = format!(r#"{{"topic": "{TOPIC}", "partition": 0, "replicas": {replicas:?}}}"#);
-    let file = world.cluster.node(1).folder().join("reassignment.json");
+    let file = fixture.cluster.node(1).folder().join("reassignment.json");
     fs::write(&file, format!(r#"{{"version": 1, "partitions": [{partition}]}}"#)).unwrap();
-    let (bootstrap, file) = (world.cluster.bootstrap(), file.to_string_lossy().into_owned());
+    let (bootstrap, file) = (fixture.cluster.bootstrap(), file.to_string_lossy().into_owned());
     let reassign = |arguments: &[&str]| {
         let shared = ["--bootstrap-server", &bootstrap, "--reassignment-json-file", &file];
         java::tool(
@@ -284,22 +285,22 @@ fn reassignment_moves_a_replica_under_a_throttle() {
             &[&shared[..], arguments].concat(),
         )
     };
-    let said = reassign(&["--execute", "--throttle", "1000000"]).unwrap();
-    assert!(said.contains("Successfully started"), "{said}");
+    let output = reassign(&["--execute", "--throttle", "1000000"]).unwrap();
+    assert!(output.contains("Successfully started"), "{output}");
     eventually("the end of the reassignment", PATIENCE, || {
-        let said = reassign(&["--verify"]).unwrap();
-        said.contains("is completed").then_some(())
+        let output = reassign(&["--verify"]).unwrap();
+        output.contains("is completed").then_some(())
     });
-    let moved = world.partition(-1).unwrap().replica_nodes;
+    let moved = fixture.partition(-1).unwrap().replica_nodes;
     assert_eq!(moved.iter().collect::<BTreeSet<_>>(), replicas.iter().collect());
-    world.assert_whole();
+    fixture.assert_whole();
 }
 
 #[test]
 fn committed_offsets_survive_their_coordinator_that_is_killed() {
-    let mut world = World::new(&[OURS; 3]);
-    world.await_isr(3);
-    let offset = |world: &World, unasked: i32| {
+    let mut fixture = World::new(&[OURS; 3]);
+    fixture.await_isr(3);
+    let offset = |fixture: &World, excluded: i32| {
         let group = OffsetFetchRequestGroup {
             group_id: "drivers".into(),
             topics: Some(vec![OffsetFetchRequestTopics {
@@ -310,8 +311,8 @@ fn committed_offsets_survive_their_coordinator_that_is_killed() {
             ..Default::default()
         };
         let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-        let answer = world.cluster.node(world.coordinator(unasked)?).ask(8, &request).ok()?;
-        let group = answer.groups.first().filter(|group| group.error_code == 0)?;
+        let response = fixture.cluster.node(fixture.coordinator(excluded)?).ask(8, &request).ok()?;
+        let group = response.groups.first().filter(|group| group.error_code == 0)?;
         Some(group.topics[0].partitions[0].committed_offset)
     };
     for round in 1..=3 {
@@ -331,92 +332,92 @@ fn committed_offsets_survive_their_coordinator_that_is_killed() {
             ..Default::default()
         };
         eventually("a commit", PATIENCE, || {
-            let answer = world.cluster.node(world.coordinator(-1)?).ask(8, &request).ok()?;
-            (answer.topics[0].partitions[0].error_code == 0).then_some(())
+            let response = fixture.cluster.node(fixture.coordinator(-1)?).ask(8, &request).ok()?;
+            (response.topics[0].partitions[0].error_code == 0).then_some(())
         });
-        // The topic of offsets needs one replica in sync: alone, the coordinator would take what it knows with it.
+        // The offsets topic needs only one in-sync replica. Wait for all, or killing the coordinator could lose the commit.
         eventually("offsets on every broker", PATIENCE, || {
             let mut metadata =
-                world.cluster.node(world.brokers()[0]).metadata(&["__consumer_offsets"]).ok()?;
+                fixture.cluster.node(fixture.brokers()[0]).metadata(&["__consumer_offsets"]).ok()?;
             let partitions = metadata.topics.pop()?.partitions;
             partitions.iter().all(|partition| partition.isr_nodes.len() == 3).then_some(())
         });
-        let coordinator = eventually("a coordinator", PATIENCE, || world.coordinator(-1));
-        world.cluster.kill(coordinator);
-        let found = eventually("the offset at another", PATIENCE, || offset(&world, coordinator));
+        let coordinator = eventually("a coordinator", PATIENCE, || fixture.coordinator(-1));
+        fixture.cluster.kill(coordinator);
+        let found = eventually("the offset at the new coordinator", PATIENCE, || offset(&fixture, coordinator));
         assert_eq!(found, round);
-        world.cluster.restart(coordinator).unwrap();
+        fixture.cluster.restart(coordinator).unwrap();
     }
 }
 
 #[test]
 fn silent_follower_leaves_the_isr_and_comes_back() {
-    let mut world = World::new(&[OURS; 3]);
-    world.await_isr(3);
-    world.produce_many(5, -1);
-    let leader = world.leader(-1).unwrap();
+    let mut fixture = World::new(&[OURS; 3]);
+    fixture.await_isr(3);
+    fixture.produce_many(5, -1);
+    let leader = fixture.leader(-1).unwrap();
     let silent = (1..=3).find(|id| *id != leader).unwrap();
-    world.cluster.node(silent).process().unwrap().signal("STOP");
-    world.produce_many(5, silent);
-    let leader = eventually("a leader", PATIENCE, || world.leader(silent));
-    let page = world.cluster.node(leader).page("/metrics").unwrap().1;
+    fixture.cluster.node(silent).process().unwrap().signal("STOP");
+    fixture.produce_many(5, silent);
+    let leader = eventually("a leader", PATIENCE, || fixture.leader(silent));
+    let page = fixture.cluster.node(leader).page("/metrics").unwrap().1;
     let is_out = page.lines().any(|line| line == "milena_under_replicated_partitions 1");
-    assert!(is_out, "nothing is acknowledged before it is out:\n{page}");
-    // The leader knows first.
+    assert!(is_out, "records must not be acknowledged before the follower leaves the ISR:\n{page}");
+    // The leader has the new ISR before the other brokers do.
     eventually("in-sync replicas without the silent one", PATIENCE, || {
-        (!world.partition(silent)?.isr_nodes.contains(&silent)).then_some(())
+        (!fixture.partition(silent)?.isr_nodes.contains(&silent)).then_some(())
     });
-    world.cluster.node(silent).process().unwrap().signal("CONT");
-    world.assert_whole();
+    fixture.cluster.node(silent).process().unwrap().signal("CONT");
+    fixture.assert_whole();
 }
 
 #[test]
 fn consumer_is_sent_to_the_replica_in_its_rack() {
-    let mut world = World::new(&[OURS; 3]);
-    world.await_isr(3);
-    world.produce_many(5, -1);
+    let mut fixture = World::new(&[OURS; 3]);
+    fixture.await_isr(3);
+    fixture.produce_many(5, -1);
     for id in 1..=3 {
-        let rack = world.cluster.node(id).folder().display().to_string();
-        // The leader names only who is in sync, and may be another one by now.
-        eventually(&format!("the way to broker {id}"), PATIENCE, || {
-            let leader = world.leader(-1)?;
+        let rack = fixture.cluster.node(id).folder().display().to_string();
+        // The leader suggests only in-sync replicas, and leadership may have moved in the meantime.
+        eventually(&format!("a redirect to broker {id}"), PATIENCE, || {
+            let leader = fixture.leader(-1)?;
             let partition =
                 FetchPartition { fetch_offset: 0, partition_max_bytes: 1 << 20, ..Default::default() };
             let topic =
-                FetchTopic { topic: TOPIC.into(), topic_id: world.topic_id, partitions: vec![partition] };
+                FetchTopic { topic: TOPIC.into(), topic_id: fixture.topic_id, partitions: vec![partition] };
             let request = FetchRequest {
                 max_wait_ms: 0,
                 rack_id: rack.clone().into(),
                 topics: vec![topic],
                 ..Default::default()
             };
-            let answer = world.cluster.node(leader).ask(12, &request).ok()?;
-            let data = answer.responses[0].partitions.first().filter(|data| data.error_code == 0)?;
+            let response = fixture.cluster.node(leader).ask(12, &request).ok()?;
+            let data = response.responses[0].partitions.first().filter(|data| data.error_code == 0)?;
             let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
             assert_eq!(has_records, data.preferred_read_replica == -1);
             (data.preferred_read_replica == if id == leader { -1 } else { id }).then_some(())
         });
         eventually("the records at the replica", PATIENCE, || {
-            (world.read_all(id).ok()?.len() >= 5).then_some(())
+            (fixture.read_all(id).ok()?.len() >= 5).then_some(())
         });
     }
 }
 
-/// Apache Kafka and we follow each other, whoever leads, and vote in one quorum.
+/// Apache Kafka and Milena replicate from each other with either as leader, and vote in the same quorum.
 #[test]
 fn replicas_of_both_kinds_are_one_partition() {
-    let mut world = World::new(&[OURS, (Role::Combined, Flavor::Kafka), OURS]);
-    world.await_isr(3);
+    let mut fixture = World::new(&[OURS, (Role::Combined, Flavor::Kafka), OURS]);
+    fixture.await_isr(3);
     let mut led = BTreeSet::new();
     for _ in 0..12 {
-        world.produce_many(20, -1);
-        let leader = eventually("a leader", PATIENCE, || world.leader(-1));
-        led.insert(world.cluster.node(leader).flavor());
-        world.cluster.kill(leader);
-        world.produce_many(20, leader);
-        world.cluster.restart(leader).unwrap();
-        world.produce_many(5, -1);
-        world.assert_whole();
+        fixture.produce_many(20, -1);
+        let leader = eventually("a leader", PATIENCE, || fixture.leader(-1));
+        led.insert(fixture.cluster.node(leader).flavor());
+        fixture.cluster.kill(leader);
+        fixture.produce_many(20, leader);
+        fixture.cluster.restart(leader).unwrap();
+        fixture.produce_many(5, -1);
+        fixture.assert_whole();
         if led.len() == 2 {
             return;
         }

@@ -1,4 +1,4 @@
-//! Fetch sessions as a client meets them that counts epochs itself.
+//! Tests fetch sessions with raw requests and explicit session epochs.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -44,7 +44,7 @@ impl Client {
         self.wait_until_it_leads();
     }
 
-    /// Kafka answers the creation before the partitions have their leader.
+    /// Kafka responds to CreateTopics before the partitions have a leader.
     fn wait_until_it_leads(&mut self) {
         let all: Vec<_> = (0..PARTITIONS).map(|index| (index, 0)).collect();
         let started = Instant::now();
@@ -73,13 +73,13 @@ impl Client {
     }
 
     fn request(&self, session: (i32, i32), partitions: &[(i32, i64)]) -> FetchRequest {
-        let asked = |&(partition, fetch_offset)| FetchPartition {
+        let fetch_partition = |&(partition, fetch_offset)| FetchPartition {
             partition,
             fetch_offset,
             partition_max_bytes: 1 << 20,
             ..FetchPartition::default()
         };
-        let partitions: Vec<_> = partitions.iter().map(asked).collect();
+        let partitions: Vec<_> = partitions.iter().map(fetch_partition).collect();
         let topic = FetchTopic { topic: TOPIC.into(), topic_id: self.topic_id, partitions };
         FetchRequest {
             min_bytes: 1,
@@ -100,7 +100,7 @@ impl Client {
     }
 }
 
-/// Partition, its error, and whether it has records.
+/// Returns the index and error of each partition, and whether it has records.
 fn told(response: &FetchResponse) -> Vec<(i32, ErrorCode, bool)> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions
@@ -142,7 +142,7 @@ fn session_is_opened_goes_on_forgets_and_closes() {
         assert_eq!(told(&client.send(version, &forget)), []);
         client.produce(1);
         client.produce(2);
-        assert_eq!(told(&client.fetch(version, session(), &[])), [(2, OK, true)], "1 is forgotten");
+        assert_eq!(told(&client.fetch(version, session(), &[])), [(2, OK, true)], "partition 1 was removed");
         let close = client.fetch(version, (id, -1), &[(2, 0)]);
         assert_eq!((close.session_id, told(&close)), (0, vec![(2, OK, true)]));
         let closed = client.fetch(version, session(), &[]);
@@ -171,10 +171,10 @@ fn wrong_session_requests_are_refused_and_change_nothing() {
     let unknown = (7, ErrorCode::UnknownTopicOrPartition, false);
     for epoch in 1..3 {
         assert_eq!(told(&client.fetch(BY_NAME, (by_name, epoch), &[])), []);
-        assert_eq!(told(&client.fetch(BY_ID, (by_id, epoch), &[])), [unknown], "an error is told each time");
+        assert_eq!(told(&client.fetch(BY_ID, (by_id, epoch), &[])), [unknown], "errors are repeated");
     }
-    let anew = client.fetch(BY_ID, (by_id, 0), &[(0, 0)]);
-    assert!(anew.session_id > 0 && anew.session_id != by_id);
+    let reopened = client.fetch(BY_ID, (by_id, 0), &[(0, 0)]);
+    assert!(reopened.session_id > 0 && reopened.session_id != by_id);
     assert_eq!(refused(&client.fetch(BY_ID, (by_id, 3), &[])), ErrorCode::FetchSessionIdNotFound);
 }
 
@@ -186,18 +186,18 @@ fn parked_request_of_a_session_wakes_on_records_and_fails_when_overtaken() {
     let id = reader.fetch(BY_ID, (0, 0), &[(0, 0), (1, 0)]).session_id;
     let mut writer =
         Client { stream: frame::connect(&broker.bootstrap()).unwrap(), topic_id: reader.topic_id };
-    let parked = FetchRequest { max_wait_ms: 20_000, ..reader.request((id, 1), &[]) };
+    let pending = FetchRequest { max_wait_ms: 20_000, ..reader.request((id, 1), &[]) };
     let started = Instant::now();
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| reader.send(BY_ID, &parked));
+        let waiting = scope.spawn(|| reader.send(BY_ID, &pending));
         writer.produce(1);
         assert_eq!(told(&waiting.join().unwrap()), [(1, OK, true)]);
     });
-    let parked = FetchRequest { max_wait_ms: 20_000, ..reader.request((id, 2), &[(1, 1)]) };
+    let pending = FetchRequest { max_wait_ms: 20_000, ..reader.request((id, 2), &[(1, 1)]) };
     let next = reader.request((id, 3), &[]);
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| reader.send(BY_ID, &parked));
-        // Epoch 3 is refused until the parked request has begun.
+        let waiting = scope.spawn(|| reader.send(BY_ID, &pending));
+        // Epoch 3 is rejected until the broker has started the pending request.
         let response = loop {
             let response = frame::exchange(&mut other, BY_ID, &next).unwrap();
             if ErrorCode::from(response.error_code) != ErrorCode::InvalidFetchSessionEpoch {

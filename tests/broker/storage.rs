@@ -26,7 +26,7 @@ const TIMESTAMP: Timestamp = Timestamp(1_700_000_000_000);
 const MIB: u64 = 1 << 20;
 /// The resource type of a topic in IncrementalAlterConfigs.
 const TOPIC_RESOURCE: i8 = 2;
-/// The variable with the size in MiB of the segment that the cleaner gets.
+/// The environment variable that sets the size, in MiB, of the segment to clean.
 const SEGMENT_MIB: &str = "CLEANED_SEGMENT_MIB";
 
 fn ask<R: Request>(broker: &TestBroker, version: i16, request: &R) -> R::Response {
@@ -72,7 +72,7 @@ fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i6
     if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code.into()) }
 }
 
-/// Fetches from `fetch_offset` on, as soon as the partition serves.
+/// Fetches from `fetch_offset`, retrying until the partition is available.
 fn fetch(broker: &TestBroker, topic: &'static str, fetch_offset: i64) -> PartitionData {
     let partition =
         FetchPartition { fetch_offset, partition_max_bytes: 4 << 20, ..FetchPartition::default() };
@@ -89,7 +89,7 @@ fn fetch_bytes(broker: &TestBroker, topic: &'static str, offset: i64) -> Bytes {
     fetch(broker, topic, offset).records.unwrap().into_bytes().unwrap()
 }
 
-/// The base offsets of all batches from `next` on.
+/// Returns the base offsets of all batches from `next` on.
 fn offsets(broker: &TestBroker, topic: &'static str, mut next: i64) -> Vec<i64> {
     let mut found = Vec::new();
     loop {
@@ -104,7 +104,7 @@ fn offsets(broker: &TestBroker, topic: &'static str, mut next: i64) -> Vec<i64> 
     }
 }
 
-/// A file of the first segment of [`TOPIC`].
+/// Returns the path of a file of the first segment of [`TOPIC`].
 fn segment_file(broker: &TestBroker, extension: &str) -> PathBuf {
     broker.data().join(format!("{TOPIC}-0/00000000000000000000.{extension}"))
 }
@@ -125,7 +125,7 @@ fn set_retention_ms(broker: &TestBroker, value: &str) {
     assert_eq!(ask(broker, 1, &request).responses[0].error_code, 0);
 }
 
-/// The highest resident memory of a process since the last reset.
+/// Returns the peak resident memory of a process since the last reset.
 fn peak_resident_bytes(process_id: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process_id}/status")).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -174,19 +174,19 @@ fn memory_of_the_cleaner_does_not_grow_with_the_segment() {
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "2147483647"), ("segment.ms", "3600000")];
     create_topic(&broker, TOPIC, &configs);
     let overwritten = batch(TIMESTAMP, "overwritten", &vec![b'x'; 1_048_400]);
-    let mut kept = Vec::new();
+    let mut retained = Vec::new();
     for number in 0..segment_mib {
         produce(&broker, TOPIC, &overwritten).unwrap();
-        kept.push(produce(&broker, TOPIC, &batch(TIMESTAMP, &number.to_string(), b"kept")).unwrap());
+        retained.push(produce(&broker, TOPIC, &batch(TIMESTAMP, &number.to_string(), b"kept")).unwrap());
     }
-    kept.push(produce(&broker, TOPIC, &batch(TIMESTAMP, "overwritten", b"kept")).unwrap());
+    retained.push(produce(&broker, TOPIC, &batch(TIMESTAMP, "overwritten", b"kept")).unwrap());
 
     let process_id = broker.process().id();
     // The value 5 resets the peak to the present resident memory.
     fs::write(format!("/proc/{process_id}/clear_refs"), "5").unwrap();
     let before = broker.process().resident_bytes();
     // A record beyond `segment.ms` rolls the segment, which the cleaner may then compact.
-    kept.push(produce(&broker, TOPIC, &batch(Timestamp(TIMESTAMP.0 + 7_200_000), "later", b"kept")).unwrap());
+    retained.push(produce(&broker, TOPIC, &batch(Timestamp(TIMESTAMP.0 + 7_200_000), "later", b"kept")).unwrap());
     let segment = segment_file(&broker, "log");
     eventually("a compacted segment", PATIENCE * segment_mib.div_ceil(128), || {
         (fs::metadata(&segment).ok()?.len() < MIB).then_some(())
@@ -194,5 +194,5 @@ fn memory_of_the_cleaner_does_not_grow_with_the_segment() {
     let growth = peak_resident_bytes(process_id).saturating_sub(before);
     eprintln!("cleaning {segment_mib} MiB raised the resident memory by {} KiB", growth / 1024);
     assert!(growth <= 16 * MIB, "resident memory grew by {growth} bytes");
-    assert_eq!(offsets(&broker, TOPIC, 0), kept);
+    assert_eq!(offsets(&broker, TOPIC, 0), retained);
 }

@@ -1,4 +1,4 @@
-//! Listeners that speak TLS: every format of stores, mistakes on either side, keys that change while the broker runs.
+//! Tests TLS listeners: all store formats, misconfiguration on either side, and key changes at runtime.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::PATIENCE;
 
 const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
-/// A broker that speaks TLS on a port of its own, beside plain text.
+/// A broker with a TLS listener in addition to its plaintext listener.
 struct Secured {
     broker: TestBroker,
     address: String,
@@ -28,8 +28,8 @@ impl Secured {
         let address = format!("127.0.0.1:{}", free_port().unwrap());
         let listeners = format!("PLAINTEXT://{{client}},SSL://{address},CONTROLLER://{{controller}}");
         let advertised = format!("PLAINTEXT://{{client}},SSL://{address}");
-        let of_listener = [("listeners", &*listeners), ("advertised.listeners", &*advertised)];
-        let settings: Vec<_> = of_listener.into_iter().chain(settings.iter().copied()).collect();
+        let listener_settings = [("listeners", &*listeners), ("advertised.listeners", &*advertised)];
+        let settings: Vec<_> = listener_settings.into_iter().chain(settings.iter().copied()).collect();
         Self { broker: TestBroker::start_with(Flavor::Milena, &settings).unwrap(), address }
     }
 
@@ -41,7 +41,7 @@ impl Secured {
     }
 }
 
-/// Connects as a client with these `ssl.*` keys and asks for the metadata; yields what went wrong.
+/// Connects with these `ssl.*` settings and sends a Metadata request. Returns the connection or the error text.
 async fn ask(address: &str, keys: &[(&str, &str)]) -> Result<Connection, String> {
     let keys: BTreeMap<_, _> = keys.iter().copied().collect();
     let settings = TlsSettings::read(&|key| keys.get(key).map(|value| (*value).to_owned()));
@@ -64,14 +64,14 @@ fn path(path: &Path) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_of_every_format_are_read_by_both_sides() {
-    let (authority, folder) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
-    let issued = authority.issue("broker", HOSTS).unwrap();
+    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let issued = ca.issue("broker", HOSTS).unwrap();
     let stores = [Format::Jks, Format::Pkcs12, Format::OpenSsl, Format::Pem].map(|format| {
-        let keys = issued.key_store(folder.path(), &format!("keys.{format:?}"), format).unwrap();
-        (format, keys, authority.trust_store(folder.path(), format).unwrap())
+        let keys = issued.key_store(dir.path(), &format!("keys.{format:?}"), format).unwrap();
+        (format, keys, ca.trust_store(dir.path(), format).unwrap())
     });
     let inline =
-        [on_one_line(&issued.key), on_one_line(&issued.certificate), on_one_line(&authority.certificate)];
+        [on_one_line(&issued.key), on_one_line(&issued.certificate), on_one_line(&ca.certificate)];
     for (format, keys, trust) in &stores {
         let mut settings = vec![
             ("ssl.keystore.location", path(keys)),
@@ -80,42 +80,42 @@ async fn stores_of_every_format_are_read_by_both_sides() {
         ];
         let mut client = settings[..2].to_vec();
         if *format != Format::Pem {
-            // The type is what people forget to set.
+            // The store type is left unset, because users often forget it.
             settings.extend([("ssl.keystore.password", PASSWORD), ("ssl.truststore.password", PASSWORD)]);
             client.push(("ssl.keystore.password", PASSWORD));
-            // Java also opens the certificates of a JKS store without one.
+            // Java can also read the certificates of a JKS store without a password.
             client.extend((*format != Format::Jks).then_some(("ssl.truststore.password", PASSWORD)));
         }
-        let secured = Secured::start(&settings);
-        let asked = ask(&secured.address, &client).await;
-        asked.unwrap_or_else(|error| panic!("{format:?}: {error}"));
+        let tls_broker = Secured::start(&settings);
+        let result = ask(&tls_broker.address, &client).await;
+        result.unwrap_or_else(|error| panic!("{format:?}: {error}"));
         let written = [
             ("ssl.keystore.key", &*inline[0]),
             ("ssl.keystore.certificate.chain", &*inline[1]),
             ("ssl.truststore.certificates", &*inline[2]),
         ];
-        ask(&secured.address, &written).await.unwrap();
+        ask(&tls_broker.address, &written).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_on_either_side_are_named_soon() {
-    let (authority, folder) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
-    let trust = authority.trust_store(folder.path(), Format::Pem).unwrap();
+    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let trusts = ("ssl.truststore.location", path(&trust));
-    let store = |issued: Issued, name: &str| issued.key_store(folder.path(), name, Format::Pem).unwrap();
-    let elsewhere = store(authority.issue("broker", &["elsewhere"]).unwrap(), "elsewhere");
-    let mut secured = Secured::start(&[
+    let store = |issued: Issued, name: &str| issued.key_store(dir.path(), name, Format::Pem).unwrap();
+    let elsewhere = store(ca.issue("broker", &["elsewhere"]).unwrap(), "elsewhere");
+    let mut tls_broker = Secured::start(&[
         ("ssl.keystore.location", path(&elsewhere)),
         trusts,
         ("ssl.client.auth", "required"),
     ]);
-    let expired = store(authority.issue_until("late", &[], 2020).unwrap(), "expired");
+    let expired = store(ca.issue_until("late", &[], 2020).unwrap(), "expired");
     let foreign = store(Authority::new("others").unwrap().issue("foreign", &[]).unwrap(), "foreign");
-    let valid = store(authority.issue("client", &[]).unwrap(), "valid");
+    let valid = store(ca.issue("client", &[]).unwrap(), "valid");
     let any_name = ("ssl.endpoint.identification.algorithm", "");
     let key = |store| ("ssl.keystore.location", path(store));
-    ask(&secured.address, &[trusts, any_name, key(&valid)]).await.unwrap();
+    ask(&tls_broker.address, &[trusts, any_name, key(&valid)]).await.unwrap();
     for (keys, expected) in [
         (vec![trusts, key(&valid)], "NotValidForName"),
         (vec![any_name, key(&valid)], "UnknownIssuer"),
@@ -123,124 +123,124 @@ async fn mistakes_on_either_side_are_named_soon() {
         (vec![trusts, any_name, key(&expired)], "CertificateExpired"),
         (vec![trusts, any_name, key(&foreign)], "UnknownCA"),
     ] {
-        let error = ask(&secured.address, &keys).await.expect_err(expected);
+        let error = ask(&tls_broker.address, &keys).await.expect_err(expected);
         assert!(error.replace([' ', '_'], "").to_lowercase().contains(&expected.to_lowercase()), "{error}");
     }
-    // Java reads an alert as the length of an answer, so there is none.
+    // The broker sends no TLS alert, because a Java client would read it as the size of a response.
     let request = frame::request_bytes(1, 3, &ApiVersionsRequest::default());
-    let mut plain = frame::connect(&secured.address).unwrap();
+    let mut plain = frame::connect(&tls_broker.address).unwrap();
     plain.write_all(&request).unwrap();
-    let mut answer = Vec::new();
-    let read = plain.read_to_end(&mut answer);
+    let mut response = Vec::new();
+    let read = plain.read_to_end(&mut response);
     assert!(read.is_ok() || read.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset));
-    assert_eq!(answer, b"");
-    let error = ask(&secured.broker.bootstrap(), &[trusts]).await.expect_err("plain text");
+    assert_eq!(response, b"");
+    let error = ask(&tls_broker.broker.bootstrap(), &[trusts]).await.expect_err("plain text");
     assert!(!error.is_empty());
     for line in ["the client speaks plain text", "the client speaks TLS"] {
-        secured.broker.process().line_with(line, PATIENCE);
+        tls_broker.broker.process().line_with(line, PATIENCE);
     }
-    drop(frame::connect(&secured.address).unwrap());
-    assert!(secured.metric("milena_connections_unauthenticated_total{listener=\"SSL\"}") >= 4);
+    drop(frame::connect(&tls_broker.address).unwrap());
+    assert!(tls_broker.metric("milena_connections_unauthenticated_total{listener=\"SSL\"}") >= 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_keys_hold_for_new_connections_and_bad_ones_change_nothing() {
     const EXPIRY: &str = "milena_certificate_expiry_timestamp_seconds{listener=\"SSL\"}";
     const STALE: &str = "milena_certificate_stale{listener=\"SSL\"}";
-    let (authority, folder) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
-    let trust = authority.trust_store(folder.path(), Format::Pem).unwrap();
+    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let trusts = ("ssl.truststore.location", path(&trust));
-    let issue = |year| authority.issue_until("broker", HOSTS, year).unwrap();
-    let store = issue(2050).key_store(folder.path(), "keys", Format::Pem).unwrap();
-    let secured = Secured::start(&[("ssl.keystore.location", path(&store))]);
-    let before = secured.metric(EXPIRY);
-    let connection = ask(&secured.address, &[trusts]).await.unwrap();
+    let issue = |year| ca.issue_until("broker", HOSTS, year).unwrap();
+    let store = issue(2050).key_store(dir.path(), "keys", Format::Pem).unwrap();
+    let tls_broker = Secured::start(&[("ssl.keystore.location", path(&store))]);
+    let before = tls_broker.metric(EXPIRY);
+    let connection = ask(&tls_broker.address, &[trusts]).await.unwrap();
 
-    issue(2060).key_store(folder.path(), "keys", Format::Pem).unwrap();
-    eventually("the new certificate", PATIENCE, || (secured.metric(EXPIRY) > before).then_some(()));
-    ask(&secured.address, &[trusts]).await.unwrap();
-    connection.send(&MetadataRequest::default()).await.expect("a connection that stands");
+    issue(2060).key_store(dir.path(), "keys", Format::Pem).unwrap();
+    eventually("the new certificate", PATIENCE, || (tls_broker.metric(EXPIRY) > before).then_some(()));
+    ask(&tls_broker.address, &[trusts]).await.unwrap();
+    connection.send(&MetadataRequest::default()).await.expect("an existing connection stays usable");
 
-    let after = secured.metric(EXPIRY);
+    let after = tls_broker.metric(EXPIRY);
     fs::write(&store, "no certificate").unwrap();
-    eventually("a warning", PATIENCE, || (secured.metric(STALE) == 1).then_some(()));
-    ask(&secured.address, &[trusts]).await.expect("the former certificate");
-    issue(2070).key_store(folder.path(), "keys", Format::Pem).unwrap();
-    eventually("a good certificate", PATIENCE, || (secured.metric(STALE) == 0).then_some(()));
-    assert!(secured.metric(EXPIRY) > after);
+    eventually("a warning", PATIENCE, || (tls_broker.metric(STALE) == 1).then_some(()));
+    ask(&tls_broker.address, &[trusts]).await.expect("the former certificate");
+    issue(2070).key_store(dir.path(), "keys", Format::Pem).unwrap();
+    eventually("a good certificate", PATIENCE, || (tls_broker.metric(STALE) == 0).then_some(()));
+    assert!(tls_broker.metric(EXPIRY) > after);
 }
 
-/// A folder as the kubelet fills it: names that lead through a link, which is replaced as a whole.
-fn mount(folder: &Path, version: &str, files: &[(&str, &str)]) {
-    let data = folder.join(version);
+/// Writes files as the kubelet does: each name is a symlink through `..data`, which is replaced atomically.
+fn mount(dir: &Path, version: &str, files: &[(&str, &str)]) {
+    let data = dir.join(version);
     fs::create_dir(&data).unwrap();
     for (name, contents) in files {
         fs::write(data.join(name), contents).unwrap();
-        std::os::unix::fs::symlink(format!("..data/{name}"), folder.join(name)).ok();
+        std::os::unix::fs::symlink(format!("..data/{name}"), dir.join(name)).ok();
     }
-    std::os::unix::fs::symlink(version, folder.join("..next")).unwrap();
-    fs::rename(folder.join("..next"), folder.join("..data")).unwrap();
+    std::os::unix::fs::symlink(version, dir.join("..next")).unwrap();
+    fs::rename(dir.join("..next"), dir.join("..data")).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mounted_secret_is_a_store_and_is_followed() {
-    let (first, second, folder) =
+    let (first, second, dir) =
         (Authority::new("first").unwrap(), Authority::new("second").unwrap(), TempDir::new().unwrap());
-    let secret = |version: &str, authority: &Authority, trusted: &str| {
-        let issued = authority.issue("broker", HOSTS).unwrap();
+    let secret = |version: &str, ca: &Authority, trusted: &str| {
+        let issued = ca.issue("broker", HOSTS).unwrap();
         let files = [("tls.key", &*issued.key), ("tls.crt", &issued.certificate), ("ca.crt", trusted)];
-        mount(folder.path(), version, &files);
+        mount(dir.path(), version, &files);
     };
     secret("..1", &first, &first.certificate);
-    let location = path(folder.path());
-    let secured = Secured::start(&[
+    let location = path(dir.path());
+    let tls_broker = Secured::start(&[
         ("ssl.keystore.location", location),
         ("ssl.truststore.location", location),
         ("ssl.client.auth", "required"),
         ("ssl.allow.san.changes", "true"),
     ]);
-    let of = |authority: &Authority| authority.issue("client", &[]).unwrap();
-    let ask_as = async |client: &Issued, trusted: &str| {
+    let client_certificate = |ca: &Authority| ca.issue("client", &[]).unwrap();
+    let connect_as = async |client: &Issued, trusted: &str| {
         let keys = [
             ("ssl.keystore.key", &*client.key),
             ("ssl.keystore.certificate.chain", &client.certificate),
             ("ssl.truststore.certificates", trusted),
         ];
-        ask(&secured.address, &keys).await.map(drop)
+        ask(&tls_broker.address, &keys).await.map(drop)
     };
-    ask_as(&of(&first), &first.certificate).await.unwrap();
-    ask_as(&of(&second), &first.certificate).await.expect_err("nobody trusts the second");
+    connect_as(&client_certificate(&first), &first.certificate).await.unwrap();
+    connect_as(&client_certificate(&second), &first.certificate).await.expect_err("the second CA is not trusted");
 
-    let known = |name: &str| {
-        let page = secured.broker.metrics().unwrap();
+    let metric_lines = |name: &str| {
+        let page = tls_broker.broker.metrics().unwrap();
         page.lines().filter(|line| line.starts_with(name)).map(str::to_owned).collect::<Vec<_>>()
     };
-    let before = known("milena_certificate_info{");
+    let before = metric_lines("milena_certificate_info{");
     let both = format!("{}{}", first.certificate, second.certificate);
     secret("..2", &second, &both);
     eventually("both are trusted", PATIENCE, || {
-        (known("milena_trusted_certificate_expiry_timestamp_seconds{").len() == 2).then_some(())
+        (metric_lines("milena_trusted_certificate_expiry_timestamp_seconds{").len() == 2).then_some(())
     });
-    assert_ne!(known("milena_certificate_info{"), before);
-    for authority in [&first, &second] {
-        ask_as(&of(authority), &second.certificate).await.unwrap();
+    assert_ne!(metric_lines("milena_certificate_info{"), before);
+    for ca in [&first, &second] {
+        connect_as(&client_certificate(ca), &second.certificate).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_can_take_tls_and_plain_text_alike() {
-    let (authority, folder) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
-    let trust = authority.trust_store(folder.path(), Format::Pem).unwrap();
-    let keys = authority.issue("broker", HOSTS).unwrap().key_store(folder.path(), "keys", Format::Pem);
+    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
+    let keys = ca.issue("broker", HOSTS).unwrap().key_store(dir.path(), "keys", Format::Pem);
     let trusts = ("ssl.truststore.location", path(&trust));
     let keys = keys.unwrap();
-    // Both kinds of listeners: one whose peers speak TLS, and one whose peers do not yet.
-    let secured = Secured::start(&[
+    // Covers both cases: a TLS listener that also accepts plaintext, and a plaintext listener that also accepts TLS.
+    let tls_broker = Secured::start(&[
         ("ssl.keystore.location", path(&keys)),
         trusts,
         ("tls.optional.listeners", "ssl, PLAINTEXT"),
     ]);
-    for address in [&secured.address, &secured.broker.bootstrap()] {
+    for address in [&tls_broker.address, &tls_broker.broker.bootstrap()] {
         ask(address, &[trusts]).await.unwrap_or_else(|error| panic!("{address}: {error}"));
         let connection = Connection::dial(address, Options::default()).await.unwrap();
         connection.send(&MetadataRequest { topics: None, ..Default::default() }).await.unwrap();

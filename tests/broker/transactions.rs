@@ -1,4 +1,4 @@
-//! Transactions on the wire, by requests that no client library sends at will.
+//! Tests transactions with raw request sequences that client libraries cannot be made to send.
 
 use std::net::TcpStream;
 
@@ -16,14 +16,14 @@ use crate::PATIENCE;
 const TOPIC: &str = "transfers";
 const ID: &str = "transfer";
 const TIMEOUT_MS: i32 = 60_000;
-/// The first version of Produce that adds its partitions, and the one before.
+/// The first Produce version that adds partitions to the transaction implicitly, and the version before it.
 const NEW: i16 = 12;
 const OLD: i16 = 11;
 
 struct Client(TcpStream);
 
 impl Client {
-    /// With a topic of one partition, and a coordinator.
+    /// Connects, creates a topic with one partition, and waits for the transaction coordinator.
     fn new(broker: &TestBroker) -> Self {
         let mut client = Self(frame::connect(&broker.bootstrap()).unwrap());
         let topic = CreatableTopic {
@@ -52,12 +52,12 @@ impl Client {
         if response.error_code == 0 { Ok(producer) } else { Err(response.error_code.into()) }
     }
 
-    /// As clients do, which come back while a transaction is being ended.
+    /// Retries InitProducerId while a transaction is completing, as real clients do.
     fn producer(&mut self, id: &'static str) -> Producer {
         eventually("a producer", PATIENCE, || self.init(id, TIMEOUT_MS).ok())
     }
 
-    /// The offset of a record.
+    /// Produces one record and returns its offset.
     fn produce(&mut self, version: i16, producer: Producer, sequence: i32) -> Result<i64, ErrorCode> {
         let request = transactional::produce(ID, TOPIC, producer, sequence);
         let response = self.ask(version, &request).responses.remove(0).partition_responses.remove(0);
@@ -74,7 +74,7 @@ impl Client {
         self.ask(12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0)
     }
 
-    /// Waits until nothing is open; yields the first offsets of aborted transactions.
+    /// Waits until no transaction is open. Returns the first offsets of the aborted transactions.
     fn aborted(&mut self) -> Vec<i64> {
         let read = eventually("the end of every transaction", PATIENCE, || {
             let read = self.read();
@@ -90,7 +90,7 @@ impl Client {
     }
 }
 
-/// Pitfall 25: who takes an id over aborts what its last producer left open, and fences it.
+/// Pitfall 25: a new producer with the same transactional id aborts the open transaction and fences the old producer.
 #[test]
 fn new_producer_aborts_what_the_old_one_left() {
     let broker = TestBroker::start().unwrap();
@@ -104,7 +104,7 @@ fn new_producer_aborts_what_the_old_one_left() {
     assert_eq!(client.aborted(), [open]);
 }
 
-/// Pitfalls 24 and 26: after an abort the same sequence is another record; what comes late for the old transaction is refused.
+/// Pitfalls 24 and 26: after an abort, the same sequence is a new record. Late writes for the old transaction are rejected.
 #[test]
 fn sequences_begin_anew_after_an_abort() {
     let broker = TestBroker::start().unwrap();
@@ -119,7 +119,7 @@ fn sequences_begin_anew_after_an_abort() {
     assert_eq!(client.aborted(), [aborted]);
 }
 
-/// Pitfalls 26 and 29: a partition that was not added is refused, and EndTxn has an error that says what is wrong.
+/// Pitfalls 26 and 29: a write to a partition that was not added is rejected, and EndTxn returns a specific error.
 #[test]
 fn nothing_is_written_without_the_coordinator() {
     let broker = TestBroker::start().unwrap();
@@ -129,11 +129,11 @@ fn nothing_is_written_without_the_coordinator() {
     assert_eq!(client.produce(9, producer, 0), Err(ErrorCode::InvalidTxnState));
     assert_eq!(client.read().high_watermark, 0);
     assert_eq!(client.end(3, producer, true), Err(ErrorCode::InvalidTxnState));
-    let stranger = (ProducerId(77_777), ProducerEpoch(0));
-    assert_eq!(client.end(3, stranger, true), Err(ErrorCode::InvalidProducerIdMapping));
+    let unknown = (ProducerId(77_777), ProducerEpoch(0));
+    assert_eq!(client.end(3, unknown, true), Err(ErrorCode::InvalidProducerIdMapping));
 }
 
-/// Pitfall 28: time-outs are bounded, ids expire unless they have a transaction.
+/// Pitfall 28: transaction timeouts are limited, and a transactional id expires unless it has an open transaction.
 #[test]
 fn only_idle_ids_expire() {
     let settings = [
@@ -146,13 +146,13 @@ fn only_idle_ids_expire() {
     let producer = client.producer(ID);
     client.produce(NEW, producer, 0).unwrap();
     client.producer("idle");
-    eventually("the end of the idle id", PATIENCE, || {
+    eventually("expiry of the idle id", PATIENCE, || {
         (client.state("idle").0 == ErrorCode::TransactionalIdNotFound).then_some(())
     });
     assert_eq!(client.state(ID), (ErrorCode::None, "Ongoing".to_owned()));
 }
 
-/// What takes longer than its producer allowed is aborted.
+/// A transaction that exceeds its timeout is aborted.
 #[test]
 fn late_transaction_is_aborted() {
     let settings = [("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100")];
@@ -164,7 +164,7 @@ fn late_transaction_is_aborted() {
     assert_eq!(client.end(5, producer, true), Err(ErrorCode::InvalidTxnState));
 }
 
-/// Pitfall 27: clients speak version 2 where the cluster has finalized it, as new clusters do.
+/// Pitfall 27: clients use transaction version 2 if the cluster has finalized it. New clusters finalize it.
 #[test]
 fn new_clusters_have_version_2() {
     let broker = TestBroker::start().unwrap();
@@ -176,7 +176,7 @@ fn new_clusters_have_version_2() {
     assert_eq!(level.map(|feature| feature.max_version_level), Some(2));
 }
 
-/// An acknowledged decision is carried out at once when the coordinator is back. Apache Kafka can take longer than a minute.
+/// An acknowledged commit or abort completes as soon as the coordinator restarts. Apache Kafka can take more than a minute.
 #[test]
 fn decision_outlives_a_killed_broker() {
     let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
@@ -198,7 +198,7 @@ fn decision_outlives_a_killed_broker() {
     }
 }
 
-/// A transaction that its coordinator no longer ends holds readers up; the metric counts such partitions, as Kafka's does.
+/// A hanging transaction blocks readers. The metric counts partitions with such a transaction, like Kafka's metric.
 #[test]
 fn partitions_with_late_transactions_are_counted() {
     let broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();

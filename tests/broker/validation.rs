@@ -1,5 +1,5 @@
-//! What a topic's configuration makes of a producer's batch: another codec, other timestamps, or a refusal that names the
-//! records to blame. Runs against Apache Kafka too (`MILENA_TEST_BROKER=kafka`).
+//! Tests how topic configs affect a produced batch: recompression, new timestamps, or a rejection that identifies the invalid
+//! records. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -23,7 +23,7 @@ const CODECS: [(&str, Compression); 5] = [
     ("lz4", Compression::Lz4),
     ("zstd", Compression::Zstd),
 ];
-/// Where the fields of a batch stand.
+/// Byte positions of fields in a batch.
 const MAGIC_AT: usize = 16;
 const LAST_OFFSET_DELTA_AT: usize = 23;
 const COUNT_AT: usize = 57;
@@ -57,23 +57,23 @@ impl Client {
         let topic = TopicProduceData { name: topic.into(), partition_data: vec![data], ..Default::default() };
         let request =
             ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        // Apache Kafka creates a topic before its leader knows of it.
+        // Apache Kafka responds to CreateTopics before the partition leader is ready.
         eventually("a leader", PATIENCE, || {
-            let mut answer = frame::exchange(&mut self.0, version, &request).unwrap();
-            let answer = answer.responses.remove(0).partition_responses.remove(0);
+            let mut response = frame::exchange(&mut self.0, version, &request).unwrap();
+            let response = response.responses.remove(0).partition_responses.remove(0);
             let is_known = ![ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower]
-                .contains(&ErrorCode::from(answer.error_code));
-            is_known.then_some(answer)
+                .contains(&ErrorCode::from(response.error_code));
+            is_known.then_some(response)
         })
     }
 
-    /// The last batch of the topic.
+    /// Returns the last batch of the topic.
     fn stored(&mut self, topic: &str) -> RecordBatch {
         let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
         let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..FetchRequest::default() };
-        let mut answer = frame::exchange(&mut self.0, 11, &request).unwrap();
-        let partition = answer.responses.remove(0).partitions.remove(0);
+        let mut response = frame::exchange(&mut self.0, 11, &request).unwrap();
+        let partition = response.responses.remove(0).partitions.remove(0);
         let Some(Records::Bytes(records)) = partition.records else { panic!("no records") };
         batches(records).last().unwrap().unwrap()
     }
@@ -83,7 +83,7 @@ fn now_ms() -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
-/// Three records, a second apart and the first the youngest, of an idempotent producer.
+/// Builds a batch of an idempotent producer with three records. Their timestamps decrease by one second each.
 fn mk_batch(codec: Compression, now_ms: i64) -> RecordBatch {
     let mut builder = BatchBuilder::default().compression(codec).producer(ProducerId(7), ProducerEpoch(3), 5);
     let headers = [("truck", Some(&b"17"[..])), ("empty", None)];
@@ -99,8 +99,8 @@ fn records(batch: &RecordBatch) -> Vec<Record> {
     batch.records().unwrap().map(Result::unwrap).collect()
 }
 
-fn code(answer: &PartitionProduceResponse) -> ErrorCode {
-    ErrorCode::from(answer.error_code)
+fn code(response: &PartitionProduceResponse) -> ErrorCode {
+    ErrorCode::from(response.error_code)
 }
 
 #[test]
@@ -112,11 +112,11 @@ fn batches_are_stored_in_the_codec_of_the_topic() {
         let level = ("compression.gzip.level", "9");
         client.create(name, &[("compression.type", name), level, ("compression.zstd.level", "-5")]);
         for (offset, (_, source)) in (0..).step_by(3).zip(CODECS) {
-            // Sequences go on from batch to batch.
+            // Sequences continue from batch to batch.
             let batch = with_sequence(&mk_batch(source, now_ms), 5 + offset);
-            let answer = client.produce(9, name, batch.clone());
-            assert_eq!((code(&answer), answer.base_offset), (ErrorCode::None, i64::from(offset)), "{name}");
-            assert_eq!(answer.log_append_time_ms, -1);
+            let response = client.produce(9, name, batch.clone());
+            assert_eq!((code(&response), response.base_offset), (ErrorCode::None, i64::from(offset)), "{name}");
+            assert_eq!(response.log_append_time_ms, -1);
             let stored = client.stored(name);
             stored.check_crc().unwrap();
             let header = stored.header();
@@ -140,7 +140,7 @@ fn with_sequence(batch: &RecordBatch, sequence: i32) -> Bytes {
     edited(batch, |bytes| bytes[53..57].copy_from_slice(&sequence.to_be_bytes()))
 }
 
-/// The batch after `edit`, with the CRC that goes with it.
+/// Returns the batch after `edit`, with a recomputed CRC.
 fn edited(batch: &RecordBatch, edit: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut bytes = batch.bytes().to_vec();
     edit(&mut bytes);
@@ -155,19 +155,19 @@ fn append_time_replaces_the_producers() {
     let mut client = Client::new(&broker);
     let before_ms = now_ms();
     for (name, codec) in [("kept", "producer"), ("recompressed", "lz4")] {
-        // Limits on timestamps do not count then.
+        // Timestamp limits do not apply with LogAppendTime.
         let limit = ("message.timestamp.before.max.ms", "10");
         client
             .create(name, &[("message.timestamp.type", "LogAppendTime"), ("compression.type", codec), limit]);
-        let answer = client.produce(9, name, mk_batch(Compression::Zstd, 5_000_000).bytes().clone());
-        assert_eq!(code(&answer), ErrorCode::None);
-        assert!(answer.log_append_time_ms >= before_ms);
+        let response = client.produce(9, name, mk_batch(Compression::Zstd, 5_000_000).bytes().clone());
+        assert_eq!(code(&response), ErrorCode::None);
+        assert!(response.log_append_time_ms >= before_ms);
         let stored = client.stored(name);
         stored.check_crc().unwrap();
         assert!(stored.header().attributes.is_log_append_time());
         assert_eq!(stored.header().base_timestamp.0, 5_000_000);
-        assert_eq!(stored.header().max_timestamp.0, answer.log_append_time_ms);
-        assert!(records(&stored).iter().all(|record| record.timestamp.0 == answer.log_append_time_ms));
+        assert_eq!(stored.header().max_timestamp.0, response.log_append_time_ms);
+        assert!(records(&stored).iter().all(|record| record.timestamp.0 == response.log_append_time_ms));
     }
 }
 
@@ -183,23 +183,23 @@ fn records_out_of_time_are_named() {
     for offset in offsets {
         builder.push(NewRecord { timestamp: Timestamp(now_ms + offset), ..NewRecord::default() });
     }
-    // Without a timestamp it cannot be out of time.
+    // A record without a timestamp is never out of range.
     builder.push(NewRecord { timestamp: Timestamp(-1), ..NewRecord::default() });
     let batch = builder.build();
-    let answer = client.produce(9, "t", batch.bytes().clone());
-    assert_eq!(code(&answer), ErrorCode::InvalidTimestamp);
-    let named: Vec<i32> = answer.record_errors.iter().map(|error| error.batch_index).collect();
+    let response = client.produce(9, "t", batch.bytes().clone());
+    assert_eq!(code(&response), ErrorCode::InvalidTimestamp);
+    let named: Vec<i32> = response.record_errors.iter().map(|error| error.batch_index).collect();
     assert_eq!(named, [1, 3]);
-    assert!(answer.record_errors.iter().all(|error| error.batch_index_error_message.is_some()));
-    assert!(answer.error_message.is_some());
-    assert_eq!((answer.base_offset, answer.log_append_time_ms, answer.log_start_offset), (-1, -1, 0));
-    let answer = client.produce(7, "t", batch.bytes().clone());
-    assert_eq!(code(&answer), ErrorCode::InvalidTimestamp, "older versions get the code alone");
-    let of_broker = BatchBuilder::default().log_append_time(Timestamp(now_ms));
-    let mut of_broker = of_broker;
-    of_broker.push(NewRecord { timestamp: Timestamp(-1), ..NewRecord::default() });
-    let answer = client.produce(9, "t", of_broker.build().bytes().clone());
-    assert_eq!(code(&answer), ErrorCode::None, "a time within the limits, whoever says it");
+    assert!(response.record_errors.iter().all(|error| error.batch_index_error_message.is_some()));
+    assert!(response.error_message.is_some());
+    assert_eq!((response.base_offset, response.log_append_time_ms, response.log_start_offset), (-1, -1, 0));
+    let response = client.produce(7, "t", batch.bytes().clone());
+    assert_eq!(code(&response), ErrorCode::InvalidTimestamp, "older versions get only the error code");
+    let append_time_batch = BatchBuilder::default().log_append_time(Timestamp(now_ms));
+    let mut append_time_batch = append_time_batch;
+    append_time_batch.push(NewRecord { timestamp: Timestamp(-1), ..NewRecord::default() });
+    let response = client.produce(9, "t", append_time_batch.build().bytes().clone());
+    assert_eq!(code(&response), ErrorCode::None, "a log append time within the limits is accepted");
 }
 
 #[test]
@@ -211,9 +211,9 @@ fn records_without_key_are_named_where_the_topic_is_compacted() {
     for key in [None, Some(&b"k"[..]), None, Some(&b""[..])] {
         builder.push(NewRecord { timestamp: Timestamp(now_ms()), key, ..NewRecord::default() });
     }
-    let answer = client.produce(9, "t", builder.build().bytes().clone());
-    assert_eq!(code(&answer), ErrorCode::InvalidRecord);
-    let named: Vec<i32> = answer.record_errors.iter().map(|error| error.batch_index).collect();
+    let response = client.produce(9, "t", builder.build().bytes().clone());
+    assert_eq!(code(&response), ErrorCode::InvalidRecord);
+    let named: Vec<i32> = response.record_errors.iter().map(|error| error.batch_index).collect();
     assert_eq!(named, [0, 2]);
 }
 
@@ -241,7 +241,7 @@ fn size_counts_as_it_came_and_as_it_is_stored() {
     assert_eq!(outcome("packed", Compression::None), ErrorCode::MessageTooLarge, "before it is recompressed");
 }
 
-/// The log start comes with what is found out about the records, and with nothing else.
+/// A rejection includes the log start offset only if the error was found while checking the records.
 #[test]
 fn refusals_say_what_kafka_knows_by_then() {
     let broker = TestBroker::start().unwrap();
@@ -249,33 +249,33 @@ fn refusals_say_what_kafka_knows_by_then() {
     client.create("t", &[("max.message.bytes", "5000"), ("cleanup.policy", "compact")]);
     let batch = mk_batch(Compression::None, now_ms());
     assert_eq!(code(&client.produce(9, "t", batch.bytes().clone())), ErrorCode::None);
-    let mut told = |bytes: Bytes| {
-        let answer = client.produce(9, "t", bytes);
-        (code(&answer), answer.base_offset, answer.log_append_time_ms, answer.log_start_offset)
+    let mut outcome = |bytes: Bytes| {
+        let response = client.produce(9, "t", bytes);
+        (code(&response), response.base_offset, response.log_append_time_ms, response.log_start_offset)
     };
     let mut large = BatchBuilder::default();
     large.push(NewRecord { key: Some(b"k"), value: Some(&[0; 6_000]), ..NewRecord::default() });
-    assert_eq!(told(large.build().bytes().clone()), (ErrorCode::MessageTooLarge, -1, -1, -1));
+    assert_eq!(outcome(large.build().bytes().clone()), (ErrorCode::MessageTooLarge, -1, -1, -1));
     let mut unsealed = batch.bytes().to_vec();
     unsealed[20] ^= 1;
-    assert_eq!(told(unsealed.into()), (ErrorCode::CorruptMessage, -1, -1, -1));
+    assert_eq!(outcome(unsealed.into()), (ErrorCode::CorruptMessage, -1, -1, -1));
     let mut keyless = BatchBuilder::default();
     keyless.push(NewRecord { timestamp: Timestamp(now_ms()), ..NewRecord::default() });
-    assert_eq!(told(keyless.build().bytes().clone()), (ErrorCode::InvalidRecord, -1, -1, 0));
+    assert_eq!(outcome(keyless.build().bytes().clone()), (ErrorCode::InvalidRecord, -1, -1, 0));
     let gap = with_sequence(&batch, 50);
-    assert_eq!(told(gap), (ErrorCode::OutOfOrderSequenceNumber, -1, -1, 0));
+    assert_eq!(outcome(gap), (ErrorCode::OutOfOrderSequenceNumber, -1, -1, 0));
     let old = edited(&batch, |bytes| bytes[51..53].copy_from_slice(&1_i16.to_be_bytes()));
-    assert_eq!(told(old), (ErrorCode::InvalidProducerEpoch, -1, -1, 0));
-    assert_eq!(told(batch.bytes().clone()).1, 0, "a retry");
+    assert_eq!(outcome(old), (ErrorCode::InvalidProducerEpoch, -1, -1, 0));
+    assert_eq!(outcome(batch.bytes().clone()).1, 0, "a retry");
     let ahead = edited(&batch, |bytes| {
         bytes[51..53].copy_from_slice(&4_i16.to_be_bytes());
         bytes[53..57].copy_from_slice(&8_i32.to_be_bytes());
     });
-    assert_eq!(told(ahead), (ErrorCode::OutOfOrderSequenceNumber, -1, -1, 0), "a new epoch begins at 0");
+    assert_eq!(outcome(ahead), (ErrorCode::OutOfOrderSequenceNumber, -1, -1, 0), "a new epoch begins at 0");
 }
 
-/// A request that asks for impossible acknowledgements still learns which partitions there are, and where it has no
-/// whole batch. What is no batch at all refuses the whole request.
+/// A request with invalid `acks` still gets specific errors for unknown partitions and for partitions without a complete batch.
+/// Data that is not a batch at all fails the whole request.
 #[test]
 fn impossible_requests_are_told_of_partitions_as_kafka_does() {
     let broker = TestBroker::start().unwrap();
@@ -292,11 +292,11 @@ fn impossible_requests_are_told_of_partitions_as_kafka_does() {
         let topic = TopicProduceData { name: "t".into(), partition_data, ..Default::default() };
         let request =
             ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let answer = frame::exchange(&mut client.0, 9, &request).unwrap();
-        let mut answers: Vec<_> =
-            answer.responses.iter().flat_map(|topic| &topic.partition_responses).collect();
-        answers.sort_unstable_by_key(|partition| partition.index);
-        answers.into_iter().map(code).collect()
+        let response = frame::exchange(&mut client.0, 9, &request).unwrap();
+        let mut partitions: Vec<_> =
+            response.responses.iter().flat_map(|topic| &topic.partition_responses).collect();
+        partitions.sort_unstable_by_key(|partition| partition.index);
+        partitions.into_iter().map(code).collect()
     };
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let mut no_batch = batch.bytes().to_vec();
@@ -307,7 +307,7 @@ fn impossible_requests_are_told_of_partitions_as_kafka_does() {
     assert_eq!(codes(1, batch, no_batch), [ErrorCode::CorruptMessage; 2]);
 }
 
-/// What is checked first decides the answer.
+/// The order of the checks determines the error code.
 #[test]
 fn damaged_batches_are_refused_as_kafka_does() {
     let broker = TestBroker::start().unwrap();
@@ -347,5 +347,5 @@ fn damaged_batches_are_refused_as_kafka_does() {
     let two = [plain.bytes().clone(), plain.bytes().clone()].concat();
     assert_eq!(outcome(two.clone().into()), ErrorCode::InvalidRecord);
     let cut = Bytes::from(two).slice(..plain.size_bytes() + 70);
-    assert_eq!(outcome(cut), ErrorCode::None, "what is left of a second batch is ignored");
+    assert_eq!(outcome(cut), ErrorCode::None, "a partial second batch is ignored");
 }

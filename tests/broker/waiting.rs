@@ -1,4 +1,4 @@
-//! How much a fetch answers, and when. Runs against Apache Kafka too (`MILENA_TEST_BROKER=kafka`).
+//! Tests the size and timing of fetch responses. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -17,13 +17,13 @@ const TOPIC: &str = "t";
 const VERSION: i16 = 11;
 const PARTITIONS: i32 = 3;
 const UNKNOWN: i32 = 99;
-/// How long a fetch is watched that should wait.
+/// How long to wait to confirm that a fetch is still pending.
 const SILENCE: Duration = Duration::from_millis(300);
 
 struct Client(TcpStream);
 
 impl Client {
-    /// A connection to a broker that leads the topic.
+    /// Connects, creates the topic, and waits until the broker leads its partitions.
     fn new(broker: &TestBroker) -> Self {
         let mut client = Self(frame::connect(&broker.bootstrap()).unwrap());
         let topic = CreatableTopic {
@@ -35,8 +35,8 @@ impl Client {
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
         assert_eq!(frame::exchange(&mut client.0, 7, &request).unwrap().topics[0].error_code, 0);
         eventually("leaders", PATIENCE, || {
-            let answer = client.fetch(&mk_fetch(&[0, 1, 2], 0));
-            answer.responses[0].partitions.iter().all(|partition| partition.error_code == 0).then_some(())
+            let response = client.fetch(&mk_fetch(&[0, 1, 2], 0));
+            response.responses[0].partitions.iter().all(|partition| partition.error_code == 0).then_some(())
         });
         client
     }
@@ -47,8 +47,8 @@ impl Client {
         let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..Default::default() };
         let request =
             ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let answer = frame::exchange(&mut self.0, 9, &request).unwrap();
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        let response = frame::exchange(&mut self.0, 9, &request).unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
     fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
@@ -56,7 +56,7 @@ impl Client {
     }
 }
 
-/// A fetch that was sent on a connection of its own.
+/// A fetch that was sent on a separate connection and has no response yet.
 struct Parked(TcpStream);
 
 impl Parked {
@@ -66,10 +66,10 @@ impl Parked {
         Self(stream)
     }
 
-    /// Nothing comes back for a while.
+    /// Asserts that no response arrives for a while.
     fn assert_waits(&mut self) {
         self.0.set_read_timeout(Some(SILENCE)).unwrap();
-        let error = self.0.read(&mut [0]).expect_err("a fetch that waits");
+        let error = self.0.read(&mut [0]).expect_err("the fetch must wait");
         assert!(matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut));
     }
 
@@ -80,14 +80,14 @@ impl Parked {
 }
 
 fn mk_fetch(partitions: &[i32], max_wait_ms: i32) -> FetchRequest {
-    let asked = |partition: &i32| FetchPartition {
+    let fetch_partition = |partition: &i32| FetchPartition {
         partition: *partition,
         partition_max_bytes: 1 << 20,
         ..FetchPartition::default()
     };
     let topic = FetchTopic {
         topic: TOPIC.into(),
-        partitions: partitions.iter().map(asked).collect(),
+        partitions: partitions.iter().map(fetch_partition).collect(),
         ..FetchTopic::default()
     };
     FetchRequest {
@@ -111,17 +111,17 @@ fn mk_batch(value_bytes: usize) -> RecordBatch {
     builder.build()
 }
 
-/// Partition, error and bytes of records, by partition.
-fn told(answer: &FetchResponse) -> Vec<(i32, ErrorCode, usize)> {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-    let mut told: Vec<_> = partitions
+/// Returns the index, error and record bytes of each partition, sorted by index.
+fn told(response: &FetchResponse) -> Vec<(i32, ErrorCode, usize)> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let mut summary: Vec<_> = partitions
         .map(|partition| {
             let bytes = partition.records.as_ref().map_or(0, Records::len);
             (partition.partition_index, ErrorCode::from(partition.error_code), bytes)
         })
         .collect();
-    told.sort_unstable_by_key(|(partition, ..)| *partition);
-    told
+    summary.sort_unstable_by_key(|(partition, ..)| *partition);
+    summary
 }
 
 const NONE: ErrorCode = ErrorCode::None;
@@ -133,23 +133,23 @@ fn fetch_waits_for_its_bytes_over_all_partitions() {
     let batch = mk_batch(1_000);
     let size = batch.size_bytes();
     let min_bytes = i32::try_from(2 * size).unwrap();
-    let mut parked = Parked::new(&broker, &FetchRequest { min_bytes, ..mk_fetch(&[0, 1, 2], 60_000) });
+    let mut pending = Parked::new(&broker, &FetchRequest { min_bytes, ..mk_fetch(&[0, 1, 2], 60_000) });
     client.produce(0, &batch);
-    parked.assert_waits();
+    pending.assert_waits();
     client.produce(2, &batch);
-    assert_eq!(told(&parked.answer()), [(0, NONE, size), (1, NONE, 0), (2, NONE, size)]);
+    assert_eq!(told(&pending.answer()), [(0, NONE, size), (1, NONE, 0), (2, NONE, size)]);
 
-    let mut parked =
+    let mut pending =
         Parked::new(&broker, &FetchRequest { min_bytes: min_bytes + 1, ..mk_fetch(&[0, 2], 10_000) });
-    parked.assert_waits();
+    pending.assert_waits();
     assert_eq!(
-        told(&parked.answer()),
+        told(&pending.answer()),
         [(0, NONE, size), (2, NONE, size)],
-        "what there is when the time is over"
+        "the available records are returned at the timeout"
     );
     let bytes = i32::try_from(size).unwrap();
     let request = FetchRequest { min_bytes: i32::MAX, max_bytes: bytes, ..mk_fetch(&[0, 2], 60_000) };
-    assert_eq!(told(&client.fetch(&request)), [(0, NONE, size), (2, NONE, 0)], "no more than it may be");
+    assert_eq!(told(&client.fetch(&request)), [(0, NONE, size), (2, NONE, 0)], "min_bytes is capped");
 }
 
 #[test]
@@ -158,9 +158,9 @@ fn error_is_told_at_once_unless_nobody_knows_the_partition() {
     let mut client = Client::new(&broker);
     let at_once = |client: &mut Client, request: &FetchRequest| {
         let started = Instant::now();
-        let answer = client.fetch(request);
+        let response = client.fetch(request);
         assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
-        told(&answer)
+        told(&response)
     };
     let unknown = (UNKNOWN, ErrorCode::UnknownTopicOrPartition, 0);
     assert_eq!(at_once(&mut client, &mk_fetch(&[UNKNOWN], 30_000)), [unknown]);
@@ -174,11 +174,11 @@ fn error_is_told_at_once_unless_nobody_knows_the_partition() {
     assert_eq!(at_once(&mut client, &request), [(0, NONE, 0), ahead]);
     assert_eq!(at_once(&mut client, &mk_fetch(&[0, UNKNOWN], 0)), [(0, NONE, 0), unknown]);
 
-    let mut parked = Parked::new(&broker, &mk_fetch(&[0, UNKNOWN], 60_000));
-    parked.assert_waits();
+    let mut pending = Parked::new(&broker, &mk_fetch(&[0, UNKNOWN], 60_000));
+    pending.assert_waits();
     let batch = mk_batch(10);
     client.produce(0, &batch);
-    assert_eq!(told(&parked.answer()), [(0, NONE, batch.size_bytes()), unknown]);
+    assert_eq!(told(&pending.answer()), [(0, NONE, batch.size_bytes()), unknown]);
 }
 
 #[test]
@@ -192,10 +192,10 @@ fn sizes_are_bounded_but_for_the_first_batch() {
     }
     let whole = |bytes: usize| bytes / size * size;
     let mut bytes_of = |request: &FetchRequest| -> Vec<usize> {
-        // Apache Kafka may cut the last batch off, which readers ignore.
+        // Apache Kafka may truncate the last batch, and readers ignore a partial batch.
         told(&client.fetch(request)).into_iter().map(|(_, _, bytes)| whole(bytes)).collect()
     };
-    assert_eq!(bytes_of(&mk_fetch(&[0, 1, 2], 0)), [whole(5_000), 0, 0], "what the broker allows");
+    assert_eq!(bytes_of(&mk_fetch(&[0, 1, 2], 0)), [whole(5_000), 0, 0], "fetch.max.bytes applies");
     let mut request = mk_fetch(&[0, 1, 2], 0);
     for partition in &mut request.topics[0].partitions {
         partition.partition_max_bytes = i32::try_from(size).unwrap();

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds brokers that break a promise and shows that each is caught: acks before replication (`acks`), logs that are not cut off
-# where they part (`truncation`), votes that are forgotten (`votes`), records of transactions that their coordinator does not know
-# (`guard`), decisions that are answered before they are committed (`reply`), a last stable offset that a marker moves before it is
-# committed (`stable`). The checker catches the first four, the simulation the last two, whose moments are short. Prints what each
-# took.
+# Builds brokers with deliberate bugs and verifies that each bug is detected: acks before replication (`acks`), no truncation at
+# the divergence offset (`truncation`), lost votes (`votes`), transactional records that the coordinator has not verified
+# (`guard`), EndTxn responses before the decision is committed (`reply`), and a last stable offset that advances before its marker
+# is committed (`stable`). The checker detects the first four. The simulation detects the last two, whose time windows are short.
+# Prints the time that each detection took.
 #
-# The broken code is a patch on a copy of the tracked files. The binary has a name of its own, and is never in a default build. The
-# copy has a target directory of its own: in a shared one Cargo takes its libraries for those of this checkout.
+# The bugs are a patch on a copy of the tracked files. The binary has a different name and is never part of a default build. The
+# copy has a separate target directory, because in a shared one Cargo would confuse its libraries with those of this checkout.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source=$CARGO_TARGET_DIR/broken
@@ -22,10 +22,10 @@ git ls-files -z | tar --null --files-from - --create | tar --extract --directory
 export MILENA_BROKER=$source/target/debug/milena-broken
 
 declare -A faults_of=([acks]='' [truncation]=Pause [votes]=RaceVotes [guard]='')
-# Brokers that are away lose their leaderships soon, and have more to cut off.
+# With a short session timeout, unreachable brokers lose leadership sooner and have more to truncate.
 export MILENA_CHECKER_SESSION_MS=2000
 
-# The checker's last words must be anomalies: a run that fails otherwise shows nothing.
+# The checker must fail with anomalies. A run that fails for another reason proves nothing.
 catch() {
   local broken=$1 log=$CARGO_TARGET_DIR/broken-$1.log
   local begun=$SECONDS
@@ -44,7 +44,7 @@ catch() {
   exit 1
 }
 
-# The same with clusters under a virtual clock.
+# Like catch, but with simulated clusters on a virtual clock.
 simulate() {
   local begun=$SECONDS found
   found=$(MILENA_BROKEN=$1 cargo run --quiet --release --locked --target-dir "$source/target" \

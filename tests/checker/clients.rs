@@ -1,5 +1,5 @@
-//! The programs of real clients: each writes and reads through every fault, and tells what it did and was answered.
-//! One more asks every broker who leads, all the time.
+//! Programs that use real clients. Each produces and consumes during all faults, and prints its requests and their results. One
+//! more program continuously polls every broker for the partition leaders.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,37 +11,37 @@ use milena_tests::{Host, paths};
 use crate::history::{Event, Place};
 use crate::program::{self, Program};
 
-/// Producers and consumers of a program, each with a connection of its own to every broker.
+/// Number of producers, and of consumers, per program. Each has its own connection to every broker.
 const EACH: u32 = 2;
-/// Their ids begin here; a program has a hundred.
+/// The first client id of each program. Each program has a range of 100 ids.
 const FIRST_IDS: [u32; PROGRAMS] = [100, 200];
-/// Programs that write and read.
+/// Number of programs that produce and consume.
 pub(crate) const PROGRAMS: usize = 2;
 
-/// The next offset behind what is known of each partition.
+/// The offset after the last known record of each partition.
 pub(crate) type Ends = BTreeMap<u32, i64>;
 
-/// What the events of a program came to so far.
+/// A summary of a program's events so far.
 #[derive(Debug, Default)]
 struct Seen {
     acknowledged: u64,
-    /// Behind what was acknowledged.
+    /// The offsets after the acknowledged records.
     ends: Ends,
-    /// Behind what each of its consumers was handed.
+    /// The offset after the last record that each consumer received, by consumer and partition.
     positions: BTreeMap<(u32, u32), i64>,
-    /// The newest epoch of the metadata quorum in which each node said that it leads.
+    /// The latest epoch in which each node reported that it leads the metadata quorum.
     led: BTreeMap<i64, i64>,
 }
 
-/// What a program was told of the metadata quorum so far.
+/// A shared view of the quorum leaders that a program has observed.
 #[derive(Debug)]
 pub(crate) struct Told(Arc<Mutex<Seen>>);
 
 impl Told {
-    /// The newest epoch in which the node said that it leads.
+    /// Returns the latest epoch in which the node reported that it is the leader.
     pub(crate) fn led(&self, node: i32) -> Option<i64> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.led.get(&node.into()).copied()
+        let summary = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        summary.led.get(&node.into()).copied()
     }
 }
 
@@ -49,62 +49,62 @@ impl Told {
 #[derive(Debug)]
 pub(crate) struct Clients(Program<Seen>);
 
-/// Where the clients work: the brokers, the topic and its partitions.
+/// The environment of the client programs: the brokers, the topic and its partitions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scene<'a> {
     pub(crate) bootstrap: &'a str,
     pub(crate) topic: &'a str,
     pub(crate) partitions: u32,
-    /// Records a second of each producer, about.
+    /// Approximate records per second for each producer.
     pub(crate) rate: u32,
-    /// What the programs print goes here, too.
+    /// The directory where the output of the programs is saved.
     pub(crate) folder: &'a Path,
-    /// Where each program runs.
+    /// The host of each program.
     pub(crate) hosts: &'a [Host],
 }
 
 impl Clients {
     /// Starts a program of each family.
-    pub(crate) fn start_all(scene: Scene<'_>) -> Vec<Self> {
-        let numbers = |first: u32| [first, EACH, EACH, scene.rate].map(|number| number.to_string());
+    pub(crate) fn start_all(workload: Scene<'_>) -> Vec<Self> {
+        let numbers = |first: u32| [first, EACH, EACH, workload.rate].map(|number| number.to_string());
         let [franz_first, confluent_first] = FIRST_IDS;
-        let target = format!("{}:{}", scene.topic, scene.partitions);
+        let target = format!("{}:{}", workload.topic, workload.partitions);
         let mut franz = franz();
-        franz.args([scene.bootstrap, &target, "check"]).args(numbers(franz_first));
+        franz.args([workload.bootstrap, &target, "check"]).args(numbers(franz_first));
         let mut confluent = Command::new(paths::cache().join("clients/venv/bin/python"));
         let program = paths::repository().join("tests/clients/python/check.py");
-        let partitions = scene.partitions.to_string();
+        let partitions = workload.partitions.to_string();
         confluent
             .arg(program)
-            .args([scene.bootstrap, scene.topic, &partitions])
+            .args([workload.bootstrap, workload.topic, &partitions])
             .args(numbers(confluent_first));
-        let programs = [("franz-go", franz), ("librdkafka", confluent)].into_iter().zip(scene.hosts);
+        let programs = [("franz-go", franz), ("librdkafka", confluent)].into_iter().zip(workload.hosts);
         let start = |((name, command), host): ((_, Command), &Host)| {
-            Self(Program::start(name, host.enter(&command), scene.folder))
+            Self(Program::start(name, host.enter(&command), workload.folder))
         };
         programs.map(start).collect()
     }
 
-    /// Starts to ask every broker who leads, and every one of the `controllers` whether it does.
-    pub(crate) fn watch(scene: Scene<'_>, controllers: &str) -> Self {
+    /// Starts a program that polls every broker for the partition leaders, and each of `controllers` for the quorum leader.
+    pub(crate) fn watch(workload: Scene<'_>, controllers: &str) -> Self {
         let mut command = franz();
-        let target = format!("{}:{}", scene.topic, scene.partitions);
-        command.args([scene.bootstrap, &target, "watch", controllers]);
-        Self(Program::start("metadata", scene.hosts[0].enter(&command), scene.folder))
+        let target = format!("{}:{}", workload.topic, workload.partitions);
+        command.args([workload.bootstrap, &target, "watch", controllers]);
+        Self(Program::start("metadata", workload.hosts[0].enter(&command), workload.folder))
     }
 
-    /// Starts to read all partitions from their start to their end as `reader`.
-    pub(crate) fn audit(scene: Scene<'_>, reader: u32) -> Self {
+    /// Starts a program that reads all partitions from start to end with the id `reader`.
+    pub(crate) fn audit(workload: Scene<'_>, reader: u32) -> Self {
         let mut command = franz();
-        let target = format!("{}:{}", scene.topic, scene.partitions);
-        command.args([scene.bootstrap, &target, "audit", &reader.to_string()]);
-        Self(Program::start("audit", command, scene.folder))
+        let target = format!("{}:{}", workload.topic, workload.partitions);
+        command.args([workload.bootstrap, &target, "audit", &reader.to_string()]);
+        Self(Program::start("audit", command, workload.folder))
     }
 
-    /// How many records were acknowledged to it so far.
+    /// Returns the number of records that were acknowledged so far.
     ///
     /// # Panics
-    /// If it has ended.
+    /// If the program has exited.
     pub(crate) fn acknowledged(&mut self) -> u64 {
         if let Some(status) = self.0.ended() {
             panic!("{} ended with {status}", self.0.name());
@@ -112,32 +112,32 @@ impl Clients {
         self.0.seen().acknowledged
     }
 
-    /// What it is told, as it goes on.
+    /// Returns a live view of the quorum leaders that the program observes.
     pub(crate) fn told(&self) -> Told {
         Told(self.0.shared())
     }
 
-    /// The ends of what was acknowledged to it so far.
+    /// Returns the end offsets of the records that were acknowledged so far.
     pub(crate) fn ends(&self) -> Ends {
         self.0.seen().ends.clone()
     }
 
-    /// Which of its consumers have records before `ends` to be handed yet, and from where on.
+    /// Returns an event with the position of each consumer that has not reached `ends`.
     pub(crate) fn behind(&self, ends: &Ends) -> Vec<Event> {
-        let seen = self.0.seen();
-        let behind = seen.positions.iter().filter_map(|((reader, partition), offset)| {
+        let summary = self.0.seen();
+        let behind = summary.positions.iter().filter_map(|((reader, partition), offset)| {
             let place = Place { partition: *partition, offset: *offset };
             (ends.get(partition)? > offset).then_some(Event::Stood { reader: *reader, place })
         });
         behind.collect()
     }
 
-    /// Tells it that it is over.
+    /// Sends SIGTERM to the program.
     pub(crate) fn ask_to_end(&self) {
         self.0.signal("TERM");
     }
 
-    /// Waits for its end, and yields what happened.
+    /// Waits for the program to exit and returns its events.
     pub(crate) fn history(self) -> Vec<Event> {
         self.0.history()
     }

@@ -1,8 +1,8 @@
-//! What is done to a cluster. Processes are killed and machines are not: whatever dies, nothing acknowledged may be lost.
+//! Fault injection. Processes are killed, but machines never crash, so no acknowledged record may be lost.
 //!
-//! A round moves replicas or leaders, or not, does some faults one after the other, each for a moment, and heals all of
-//! them. A node is up, down or paused; a fault chooses among those that are up and may find none. Cables are cut beside
-//! that, and the disk of the last node may be full.
+//! A round optionally moves replicas or leaders, injects a few faults in sequence with a short delay after each, and then heals
+//! all of them. A node is up, down or paused. A fault picks from the nodes that are up, and does nothing if there is none. In
+//! addition, network links can be cut, and the disk of the last node can be filled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -21,42 +21,42 @@ use crate::{PATIENCE, TOPIC};
 mod race;
 mod undecided;
 
-/// The longest times between two faults of a round. The last one is longer than the session of a broker.
+/// Possible upper bounds for the delay between two faults of a round. The last one exceeds the broker session timeout.
 const DWELL_MS_MAX: [usize; 6] = [1, 400, 400, 4000, 4000, 12_000];
 /// Replicas of every partition.
 pub(crate) const REPLICAS: usize = 3;
 const TIMEOUT_MS: i32 = 20_000;
 const PREFERRED: i8 = 0;
-/// Said by a broker that ends because its metadata cannot be written.
+/// The log message of a broker that exits because it cannot write its metadata log.
 const DISK_FAILED: &str = "metadata quorum failed";
 
-/// See the file.
+/// A kind of fault. `MILENA_CHECKER_FAULTS` selects one by its `Debug` form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     Kill,
     KillActiveController,
-    /// All that are up but one.
+    /// Kills all running nodes except one.
     KillAllButOne,
     KillAll,
     Stop,
     StopAll,
     Pause,
     PauseActiveController,
-    /// Hosts hear each other no more.
+    /// Cuts network links between hosts.
     Cut(Cut),
-    /// The last node has no room for another byte.
+    /// Fills the disk of the last node completely.
     FillDisk,
-    /// All are killed, and one that has voted is killed again before it learns who leads: see `race`.
+    /// Kills all nodes, then kills a voter again after it has voted and before it learns the leader. See `race`.
     RaceVotes,
-    /// A coordinator is killed between the decision of a transaction and its end: see `undecided`.
+    /// Kills a coordinator between the decision and the completion of a transaction. See `undecided`.
     KillUndecided,
-    /// The order of the replicas changes, and the first ones become leaders.
+    /// Reorders the replicas and elects the preferred leaders.
     MoveLeaders,
-    /// Replicas go to other brokers.
+    /// Moves replicas to other brokers.
     Reassign,
 }
 
-/// What leaves more nodes up comes more often: a round goes on with those.
+/// The weight of each fault. Faults that leave more nodes up are more frequent, because the round continues with those nodes.
 const FAULTS: [(usize, Fault); 20] = [
     (25, Fault::Kill),
     (20, Fault::KillActiveController),
@@ -80,103 +80,103 @@ const FAULTS: [(usize, Fault); 20] = [
     (15, Fault::KillUndecided),
 ];
 
-/// Of these every run does one at least, be it short.
+/// Every run injects each of these at least once, however short the run is.
 const CERTAIN: [Fault; 4] = [Fault::MoveLeaders, Fault::Kill, Fault::Pause, Fault::Cut(Cut::Isolate)];
 
 /// A cluster under faults.
 #[derive(Debug)]
 pub(crate) struct Chaos {
     pub(crate) cluster: TestCluster,
-    /// Whose leaders and replicas move.
+    /// The topics whose leaders and replicas are moved.
     topics: Vec<&'static str>,
-    /// Of the program that asks who leads.
+    /// The quorum leaders as observed by the watcher program.
     told: Told,
     down: BTreeSet<i32>,
     paused: BTreeSet<i32>,
-    /// Brokers that hear less than all.
+    /// Brokers with at least one cut link.
     cut: BTreeSet<i32>,
-    /// Of the last node.
+    /// The disk of the last node.
     disk: Option<SmallDisk>,
     is_disk_full: bool,
-    /// The only fault to nodes that is done.
+    /// If set, the only node fault that is injected.
     only: Option<Fault>,
     done: BTreeMap<Fault, usize>,
 }
 
 impl Chaos {
-    /// `only` names the fault that nodes get; any, if there is none of this name.
+    /// `only` names the single node fault to inject. If no fault has that name, all faults are used.
     pub(crate) fn new(
         cluster: TestCluster,
         disk: Option<SmallDisk>,
         topics: Vec<&'static str>,
-        told: Told,
+        quorum_view: Told,
         only: &str,
     ) -> Self {
         let (down, paused, cut, done) = Default::default();
         let mut faults = FAULTS.into_iter().map(|(_, fault)| fault);
         let only = faults.find(|fault| format!("{fault:?}") == only);
-        Self { cluster, topics, told, down, paused, cut, disk, is_disk_full: false, only, done }
+        Self { cluster, topics, told: quorum_view, down, paused, cut, disk, is_disk_full: false, only, done }
     }
 
-    /// How often each fault was done.
+    /// Returns how often each fault was injected.
     pub(crate) fn done(&self) -> &BTreeMap<Fault, usize> {
         &self.done
     }
 
-    /// Whether what is certain was done.
+    /// Returns true if all required faults were injected.
     pub(crate) fn is_varied(&self) -> bool {
         self.owed().next().is_none()
     }
 
-    /// What is certain and not done yet.
+    /// Returns the required faults that were not injected yet.
     fn owed(&self) -> impl Iterator<Item = Fault> {
         let is_done = |fault: &Fault| self.done.get(fault).is_some_and(|count| *count > 0);
         CERTAIN.into_iter().filter(move |fault| self.only.is_none() && !is_done(fault))
     }
 
-    /// Does what is owed, then what the dice say, and heals it.
-    pub(crate) fn round(&mut self, dice: &mut Dice) {
+    /// Runs one round: injects missing required faults first, then random faults, and then heals the cluster.
+    pub(crate) fn round(&mut self, random: &mut Dice) {
         let moves = [Fault::MoveLeaders, Fault::Reassign];
-        let owed_move = self.owed().find(|fault| moves.contains(fault));
-        if owed_move.is_some() || dice.percent(40) {
-            let fault = owed_move.unwrap_or_else(|| dice.of(&moves));
-            let is_done = self.reassign(fault, dice);
+        let missing_move = self.owed().find(|fault| moves.contains(fault));
+        if missing_move.is_some() || random.percent(40) {
+            let fault = missing_move.unwrap_or_else(|| random.of(&moves));
+            let is_done = self.reassign(fault, random);
             self.count(fault, is_done);
         }
-        for _ in 0..=dice.below(3) {
-            let owed = self.owed().find(|fault| !moves.contains(fault));
-            let fault = self.only.or(owed).unwrap_or_else(|| weighed(dice));
+        for _ in 0..=random.below(3) {
+            let missing = self.owed().find(|fault| !moves.contains(fault));
+            let fault = self.only.or(missing).unwrap_or_else(|| weighed(random));
             let hit = match fault {
-                Fault::Cut(cut) => self.cut(cut, dice),
+                Fault::Cut(cut) => self.cut(cut, random),
                 Fault::FillDisk => self.fill_disk(),
-                Fault::RaceVotes => race::votes(self, dice),
-                Fault::KillUndecided => undecided::coordinator(self, dice),
-                _ => self.hit(fault, dice),
+                Fault::RaceVotes => race::votes(self, random),
+                Fault::KillUndecided => undecided::coordinator(self, random),
+                _ => self.hit(fault, random),
             };
             eprintln!("{fault:?} of {hit:?}");
             self.count(fault, !hit.is_empty());
-            dwell(dice);
+            dwell(random);
         }
-        self.heal(dice);
+        self.heal(random);
     }
 
     fn count(&mut self, fault: Fault, is_done: bool) {
         *self.done.entry(fault).or_default() += usize::from(is_done);
     }
 
-    /// The nodes that are up.
+    /// Returns the nodes that are neither down nor paused.
     fn up(&self) -> Vec<i32> {
         let ids = self.cluster.nodes().iter().map(Node::id);
         ids.filter(|id| !self.down.contains(id) && !self.paused.contains(id)).collect()
     }
 
-    /// Does a fault to a process, or several, and yields which.
-    fn hit(&mut self, fault: Fault, dice: &mut Dice) -> Vec<i32> {
+    /// Injects a fault into one or more processes and returns their node ids.
+    fn hit(&mut self, fault: Fault, random: &mut Dice) -> Vec<i32> {
         let up = self.up();
         if up.is_empty() {
             return Vec::new();
         }
-        let one = vec![dice.of(&up)];
+        let one = vec![random.of(&up)];
         let nodes = match fault {
             Fault::KillAll | Fault::StopAll => up,
             Fault::KillAllButOne => up.into_iter().filter(|id| !one.contains(id)).collect(),
@@ -184,7 +184,7 @@ impl Chaos {
             _ => one,
         };
         match fault {
-            // Without the others it would wait for them.
+            // A controlled shutdown would wait for the unavailable nodes.
             Fault::Stop | Fault::StopAll if !self.is_whole() => return Vec::new(),
             Fault::Stop => nodes.iter().for_each(|id| self.cluster.stop(*id)),
             Fault::StopAll => self.cluster.stop_all(),
@@ -203,23 +203,23 @@ impl Chaos {
         self.down.is_empty() && self.paused.is_empty() && self.cut.is_empty() && !self.is_disk_full
     }
 
-    /// Cuts cables around a broker that is up.
-    fn cut(&mut self, cut: Cut, dice: &mut Dice) -> Vec<i32> {
+    /// Cuts network links of a random running broker.
+    fn cut(&mut self, cut: Cut, random: &mut Dice) -> Vec<i32> {
         let (up, brokers) = (self.up(), self.cluster.nodes().len());
         let Some(network) = self.cluster.network().filter(|_| !up.is_empty()) else { return Vec::new() };
         let hosts = network.hosts();
-        let at = dice.of(&up) - 1;
-        let cables = cables(cut, at as usize, (brokers, hosts.len() - brokers), dice);
-        self.cut_cables(&cables);
+        let at = random.of(&up) - 1;
+        let links = cables(cut, at as usize, (brokers, hosts.len() - brokers), random);
+        self.cut_cables(&links);
         vec![at + 1]
     }
 
-    fn cut_cables(&mut self, cables: &[Cable]) {
+    fn cut_cables(&mut self, links: &[Cable]) {
         let brokers = self.cluster.nodes().len();
         let Some(network) = self.cluster.network() else { return };
-        cables.iter().for_each(|(from, to)| network.cut(&network.hosts()[*from], &network.hosts()[*to]));
-        eprintln!("no more from host to host: {cables:?}");
-        let ends = cables.iter().flat_map(|(from, to)| [*from, *to]).filter(|host| *host < brokers);
+        links.iter().for_each(|(from, to)| network.cut(&network.hosts()[*from], &network.hosts()[*to]));
+        eprintln!("cut links (from, to): {links:?}");
+        let ends = links.iter().flat_map(|(from, to)| [*from, *to]).filter(|host| *host < brokers);
         self.cut.extend(ends.map(|host| host as i32 + 1));
     }
 
@@ -234,27 +234,27 @@ impl Chaos {
         vec![self.last()]
     }
 
-    /// Gives the disk room again.
+    /// Frees the disk space again.
     fn free_disk(&mut self) {
         if std::mem::take(&mut self.is_disk_full) {
             self.disk.iter().for_each(SmallDisk::free);
         }
     }
 
-    /// Starts the last node again where it gives up, because its metadata log found no room.
+    /// Restarts the last node if it exited because its metadata log had no disk space.
     fn restart_failed(&mut self) {
         let last = self.last();
         let lines = self.cluster.node(last).process().map(Process::lines).unwrap_or_default();
         if lines.iter().any(|line| line.contains(DISK_FAILED)) {
-            eventually("the end of a node without room", PATIENCE, || {
+            eventually("the node with the full disk to exit", PATIENCE, || {
                 self.cluster.has_ended(last).then_some(())
             });
-            eprintln!("node {last} ended without room for metadata");
+            eprintln!("node {last} exited because its metadata disk is full");
             self.cluster.launch(last).unwrap();
         }
     }
 
-    /// The active controller, if enough nodes are up to have one.
+    /// Returns the active controller, if enough nodes are up to elect one.
     fn active(&self, up: &[i32]) -> Vec<i32> {
         let reachable: Vec<_> = up.iter().filter(|id| !self.cut.contains(id)).collect();
         if reachable.len() * 2 <= self.cluster.nodes().len() {
@@ -265,11 +265,11 @@ impl Chaos {
     }
 
     fn signal(&self, id: i32, name: &str) {
-        self.cluster.node(id).process().expect("a process that runs").signal(name);
+        self.cluster.node(id).process().expect("the node is running").signal(name);
     }
 
-    /// Brings back every node, in any order, and waits until they know each other.
-    pub(crate) fn heal(&mut self, dice: &mut Dice) {
+    /// Restores all nodes in random order and waits until every node lists all brokers.
+    pub(crate) fn heal(&mut self, random: &mut Dice) {
         self.cut.clear();
         self.cluster.network().into_iter().for_each(Network::heal);
         self.free_disk();
@@ -278,25 +278,25 @@ impl Chaos {
         }
         let mut down: Vec<_> = std::mem::take(&mut self.down).into_iter().collect();
         while !down.is_empty() {
-            let id = down.swap_remove(dice.below(down.len()));
+            let id = down.swap_remove(random.below(down.len()));
             self.cluster.launch(id).unwrap();
-            if dice.percent(30) {
-                dwell(dice);
+            if random.percent(30) {
+                dwell(random);
             }
         }
         self.restart_failed();
         self.cluster.await_all();
     }
 
-    /// Gives every partition other replicas, or the same in another order; false where the cluster refused.
-    fn reassign(&self, fault: Fault, dice: &mut Dice) -> bool {
+    /// Assigns new replicas to every partition, or reorders its replicas. Returns false if the cluster rejected the request.
+    fn reassign(&self, fault: Fault, random: &mut Dice) -> bool {
         let up = self.up();
-        let node = self.cluster.node(dice.of(&up));
+        let node = self.cluster.node(random.of(&up));
         let choose = |mut replicas: Vec<i32>| {
             if fault == Fault::Reassign {
                 replicas.clone_from(&up);
             }
-            shuffle(&mut replicas, dice);
+            shuffle(&mut replicas, random);
             replicas.truncate(REPLICAS);
             replicas
         };
@@ -305,8 +305,8 @@ impl Chaos {
         is_done && (fault == Fault::Reassign || self.elect(node))
     }
 
-    /// Makes a node the leader of every partition that it has, once it may be. The cluster must be whole. False if its
-    /// replicas do not get there.
+    /// Makes a node the leader of every partition that it hosts, as soon as it is eligible. The cluster must be healthy. Returns
+    /// false if its replicas do not become leaders in time.
     pub(crate) fn lead(&self, id: i32) -> bool {
         let node = self.cluster.node(id);
         eventually("the end of all reassignments", PATIENCE, || {
@@ -328,25 +328,25 @@ impl Chaos {
         topics.iter().all(|topic| topic.error_code == 0).then_some(topics)
     }
 
-    /// Chooses the replicas of every partition anew, from those that it has.
+    /// Reassigns every partition. `choose` maps the current replicas to the new ones.
     fn assign(&self, node: &Node, mut choose: impl FnMut(Vec<i32>) -> Vec<i32>) -> Option<()> {
-        let mut wanted = |partition: MetadataResponsePartition| ReassignablePartition {
+        let mut reassign = |partition: MetadataResponsePartition| ReassignablePartition {
             partition_index: partition.partition_index,
             replicas: Some(choose(partition.replica_nodes)),
         };
         let topics = self.described(node)?.into_iter().map(|topic| ReassignableTopic {
             name: topic.name.unwrap_or_default(),
-            partitions: topic.partitions.into_iter().map(&mut wanted).collect(),
+            partitions: topic.partitions.into_iter().map(&mut reassign).collect(),
         });
         let topics = topics.collect();
         let request =
             AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
-        let answer = node.ask(0, &request).ok()?;
-        let mut refusals = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        (answer.error_code == 0 && refusals.all(|partition| partition.error_code == 0)).then_some(())
+        let response = node.ask(0, &request).ok()?;
+        let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
+        (response.error_code == 0 && results.all(|partition| partition.error_code == 0)).then_some(())
     }
 
-    /// Lets the first replicas lead; false where the cluster refused.
+    /// Elects the preferred leaders. Returns false if the cluster rejected the request.
     fn elect(&self, node: &Node) -> bool {
         let partitions = |topic: &&str| TopicPartitions {
             topic: (*topic).into(),
@@ -357,18 +357,18 @@ impl Chaos {
             topic_partitions: Some(self.topics.iter().map(partitions).collect()),
             timeout_ms: TIMEOUT_MS,
         };
-        node.ask(2, &request).is_ok_and(|answer| answer.error_code == 0)
+        node.ask(2, &request).is_ok_and(|response| response.error_code == 0)
     }
 }
 
-/// The same replicas with `id` before the others, if it is one.
+/// Moves `id` to the front of the replicas, if it is one of them.
 fn first(id: i32, mut replicas: Vec<i32>) -> Vec<i32> {
     replicas.sort_by_key(|replica| *replica != id);
     replicas
 }
 
-fn weighed(dice: &mut Dice) -> Fault {
-    let mut left = dice.below(FAULTS.iter().map(|(weight, _)| weight).sum());
+fn weighed(random: &mut Dice) -> Fault {
+    let mut left = random.below(FAULTS.iter().map(|(weight, _)| weight).sum());
     for (weight, fault) in FAULTS {
         match left.checked_sub(weight) {
             Some(rest) => left = rest,
@@ -378,14 +378,14 @@ fn weighed(dice: &mut Dice) -> Fault {
     unreachable!("less than the sum of the weights")
 }
 
-fn shuffle(nodes: &mut [i32], dice: &mut Dice) {
+fn shuffle(nodes: &mut [i32], random: &mut Dice) {
     for last in (1..nodes.len()).rev() {
-        nodes.swap(last, dice.below(last + 1));
+        nodes.swap(last, random.below(last + 1));
     }
 }
 
-/// A moment is nothing that a condition could be waited for.
-fn dwell(dice: &mut Dice) {
-    let longest = dice.of(&DWELL_MS_MAX);
-    thread::sleep(Duration::from_millis(dice.below(longest) as u64));
+/// Sleeps for a random time. The delay is part of the fault, so there is no condition to wait for.
+fn dwell(random: &mut Dice) {
+    let longest = random.of(&DWELL_MS_MAX);
+    thread::sleep(Duration::from_millis(random.below(longest) as u64));
 }

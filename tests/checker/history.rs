@@ -1,26 +1,26 @@
-//! What clients invoked, and what they were answered: one event a line, as the client programs print them.
+//! The history of client requests and their results. The client programs print one event per line.
 //!
 //! | line                             | event |
 //! |----------------------------------|-------|
-//! | `S writer number partition`      | a record is handed to a producer |
+//! | `S writer number partition`      | a record is passed to a producer |
 //! | `A writer number partition offset` | it is acknowledged; a negative offset is unknown |
-//! | `F writer number partition`      | the producer gave up: it may be stored or not |
-//! | `B reader partition offset`      | a consumer reads a partition from here on |
-//! | `R reader partition offset writer number [session]` | it was handed this record; `0 0` is none that anybody sent |
-//! | `T broker partition epoch leader` | a client is told who leads in which epoch; a negative leader is none |
-//! | `Q node epoch leader` | a node says that this one leads the metadata quorum |
+//! | `F writer number partition`      | the send failed; the record may or may not be stored |
+//! | `B reader partition offset`      | a consumer starts reading a partition at this offset |
+//! | `R reader partition offset writer number [session]` | the consumer received this record; `0 0` is an unknown record |
+//! | `T broker partition epoch leader` | a broker reports the leader of an epoch; a negative id means no leader |
+//! | `Q node epoch leader` | a node reports the leader of the metadata quorum |
 //!
-//! A session is a producer id and its epoch, where the client tells them: brokers know a record again within one alone.
+//! A session is a producer id and epoch, if the client reports them. Brokers deduplicate records only within one session.
 //!
-//! A record is known by its writer, a producer of its own, and its number there, which ascends. Events of one client are
-//! in its order; those of two clients are in none.
+//! A record is identified by its writer, which is a single producer, and by an increasing number within that writer. The events
+//! of one client are ordered. There is no order between the events of different clients.
 
 use std::fmt::{self, Display};
 
-/// Readers below read every partition from its start to its end when nothing is written any more, each from other leaders.
+/// Readers with a lower id are auditors. After all writes, each reads every partition completely, from different leaders.
 pub(crate) const AUDITORS: u32 = 10;
 
-/// Which record of which producer.
+/// Identifies a record by its producer and number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Record {
     pub(crate) writer: u32,
@@ -34,14 +34,14 @@ pub(crate) struct Place {
     pub(crate) offset: i64,
 }
 
-/// A partition and an epoch of its leaders.
+/// A partition and one of its leader epochs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Term {
     pub(crate) partition: u32,
     pub(crate) epoch: i64,
 }
 
-/// See the file.
+/// One line of a client program's output, or an event that the harness adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
     Sent {
@@ -74,19 +74,19 @@ pub(crate) enum Event {
         epoch: i64,
         leader: i64,
     },
-    /// Of the harness: nothing was wrong any more, and records from this place on were never handed to the consumer.
+    /// Added by the harness: all faults were healed, but the consumer never received the records from this position on.
     Stood {
         reader: u32,
         place: Place,
     },
-    /// Of the harness: nothing was wrong any more, and replicas of this node did not get in sync to lead.
+    /// Added by the harness: all faults were healed, but this node's replicas did not get in sync to become leaders.
     Lagged {
         node: i32,
     },
 }
 
 impl Event {
-    /// Reads a line; `None` for one that no client program prints.
+    /// Parses a line. Returns `None` if it is not a valid event.
     pub(crate) fn parse(line: &str) -> Option<Self> {
         let (kind, rest) = line.split_once(' ')?;
         let numbers: Option<Vec<i64>> = rest.split(' ').map(|field| field.parse().ok()).collect();
@@ -149,9 +149,9 @@ fn lines_of_clients_are_events() {
     let term = Term { partition: 2, epoch: 5 };
     assert_eq!(Event::parse("T 1 2 5 3"), Some(Event::Told { broker: 1, term, leader: 3 }));
     assert_eq!(Event::parse("Q 3 9 3"), Some(Event::Leads { epoch: 9, leader: 3 }));
-    for strange in
+    for invalid in
         ["", "S", "S 3 17", "R 9 2 40 3 x", "R 9 2 40 3 1 1 1", "S -3 17 2", "Z 1 2 3", "S 3 17 2 "]
     {
-        assert_eq!(Event::parse(strange), None, "{strange}");
+        assert_eq!(Event::parse(invalid), None, "{invalid}");
     }
 }

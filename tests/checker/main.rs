@@ -1,14 +1,14 @@
-//! Nothing acknowledged is lost, whatever is done to the processes of a cluster; a history says so, not a hope.
+//! Checks from a recorded history that no acknowledged record is lost under any process fault.
 //!
-//! `make checker SEED=7 SECONDS=600 BROKERS=5`. Producers and consumers of real clients (`clients`) write and read with
-//! their defaults, idempotent and with acks of all, while nodes are killed, stopped and paused, cables are cut (`cuts`), a disk
-//! fills up and leaders and replicas move (`faults`). What they invoked and were answered is a history (`history`); at the end
-//! the whole log is read once from every replica, and `verdict` decides from these alone. The seed decides the faults; how
-//! they meet the requests is up to the machine.
+//! Run with `make checker SEED=7 SECONDS=600 BROKERS=5`. Real producers and consumers (`clients`) run with their defaults, which
+//! include idempotence and `acks=all`. Meanwhile nodes are killed, stopped and paused, network links are cut
+//! (`network_partitions`), a disk fills up, and leaders and replicas move (`faults`). The clients' requests and results form a
+//! history (`history`). At the end, the whole log is read once from every replica, and `verdict` finds anomalies from this data
+//! alone. The seed determines the faults, but their timing relative to the requests depends on the machine.
 //!
-//! Every broker is a host of its own, which takes root. `MILENA_TEST_BROKER=kafka` judges Apache Kafka.
+//! Every broker runs on a separate virtual host, which requires root. `MILENA_TEST_BROKER=kafka` checks Apache Kafka.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
 use std::str::FromStr;
@@ -33,19 +33,19 @@ mod statistics;
 mod transactions;
 mod verdict;
 
-/// How long any step may take on a busy machine.
+/// Timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 const TOPIC: (&str, u32) = ("checked", 6);
 const CONFIGS: [(&str, &str); 3] =
     [("min.insync.replicas", "2"), ("segment.bytes", "1048576"), ("retention.ms", "-1")];
-/// Records that every program must get acknowledged after a round before the next one begins.
+/// Number of acknowledged records that every program needs after a round before the next round starts.
 const PROGRESS: u64 = 50;
-/// The disk of the last node: room for a long run.
+/// Disk size of the last node, large enough for a long run.
 const DISK_BYTES: u64 = 4 << 30;
-/// Anomalies that are printed.
+/// Maximum number of anomalies to print.
 const SHOWN_MAX: usize = 30;
 
-/// How a run is repeated; said when it fails.
+/// The parameters of a run. They are printed on failure so that the run can be repeated.
 #[derive(Debug)]
 struct Plan {
     seed: u64,
@@ -58,7 +58,7 @@ impl Drop for Plan {
     fn drop(&mut self) {
         if thread::panicking() {
             let Self { seed, seconds, brokers, rate } = self;
-            eprintln!("again: make checker SEED={seed} SECONDS={seconds} BROKERS={brokers} RATE={rate}");
+            eprintln!("to repeat: make checker SEED={seed} SECONDS={seconds} BROKERS={brokers} RATE={rate}");
         }
     }
 }
@@ -75,62 +75,62 @@ fn acknowledged_records_outlive_every_fault() {
     let topics: Vec<_> = [TOPIC.0].into_iter().chain(transactions::topics()).collect();
     create(&cluster, &topics);
     let bootstrap = cluster.bootstrap();
-    let folder = cluster.node(1).folder().parent().unwrap().to_owned();
+    let dir = cluster.node(1).folder().parent().unwrap().to_owned();
     let (topic, partitions) = TOPIC;
     let hosts = cluster.network().unwrap().hosts()[plan.brokers..].to_vec();
-    let scene =
-        Scene { bootstrap: &bootstrap, topic, partitions, rate: plan.rate, folder: &folder, hosts: &hosts };
-    let mut clients = Clients::start_all(scene);
+    let workload =
+        Scene { bootstrap: &bootstrap, topic, partitions, rate: plan.rate, folder: &dir, hosts: &hosts };
+    let mut clients = Clients::start_all(workload);
     let controllers: Vec<_> = cluster.nodes().iter().map(Node::controller_address).collect();
-    let watch = Clients::watch(scene, &controllers.join(","));
-    let mut transactors = Transactors::start(scene);
+    let watch = Clients::watch(workload, &controllers.join(","));
+    let mut transactors = Transactors::start(workload);
     let mut chaos = Chaos::new(cluster, disk, topics, watch.told(), &setting("FAULTS", String::new()));
     let started = Instant::now();
-    let mut stood = Vec::new();
+    let mut stalled = Vec::new();
     let mut is_live = true;
     for step in 0.. {
         is_live = makes_progress(&mut clients) && transactors.make_progress();
-        stood = standing(&clients);
+        stalled = standing(&clients);
         let is_over = chaos.is_varied() && started.elapsed() >= Duration::from_secs(plan.seconds);
-        if !is_live || !stood.is_empty() || is_over {
+        if !is_live || !stalled.is_empty() || is_over {
             break;
         }
         eprintln!("round {step} at {:?}", started.elapsed());
-        let mut dice = Dice::new(plan.seed, step);
-        transactors.disturb(&mut dice);
-        chaos.round(&mut dice);
+        let mut random = Dice::new(plan.seed, step);
+        transactors.disturb(&mut random);
+        chaos.round(&mut random);
         transactors.wake_zombies();
     }
     clients.iter().for_each(Clients::ask_to_end);
     watch.ask_to_end();
     let mut history: Vec<Event> = clients.into_iter().chain([watch]).flat_map(Clients::history).collect();
-    history.extend(stood);
-    let mut case = transactors.end();
+    history.extend(stalled);
+    let mut histories = transactors.end();
     for node in 1..=plan.brokers as i32 {
         if !chaos.lead(node) {
             history.push(Event::Lagged { node });
         }
-        history.extend(Clients::audit(scene, node as u32 - 1).history());
-        case.audit(node as u32 - 1);
+        history.extend(Clients::audit(workload, node as u32 - 1).history());
+        histories.audit(node as u32 - 1);
     }
     let anomalies = verdict::judge(&history);
-    let figures = Figures::of(&history);
+    let statistics = Figures::of(&history);
     eprintln!("seed {}, {} brokers, {:?}", plan.seed, plan.brokers, started.elapsed());
-    figures.print(chaos.done(), &anomalies);
+    statistics.print(chaos.done(), &anomalies);
     anomalies.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{anomaly:?}"));
-    let (torn, of_version_1) = case.judge();
-    eprintln!("{:>9}  anomalies of transactions", torn.len());
-    torn.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
-    eprintln!("{:>9}  anomalies of transactions, version 1 of the protocol", of_version_1.len());
-    of_version_1.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
+    let (transaction_anomalies, version_1_anomalies) = histories.judge();
+    eprintln!("{:>9}  anomalies of transactions", transaction_anomalies.len());
+    transaction_anomalies.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
+    eprintln!("{:>9}  anomalies of transactions, version 1 of the protocol", version_1_anomalies.len());
+    version_1_anomalies.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
     assert!(anomalies.is_empty(), "{} anomalies", anomalies.len());
-    assert!(torn.is_empty(), "{} anomalies of transactions", torn.len());
-    assert!(is_live, "nothing is acknowledged any more to one of the programs");
-    assert_eq!(figures.unanswered(), 0, "records without an answer");
-    assert_eq!(figures.failed(), 0, "records given up");
+    assert!(transaction_anomalies.is_empty(), "{} anomalies of transactions", transaction_anomalies.len());
+    assert!(is_live, "a program no longer gets acknowledgements");
+    assert_eq!(statistics.unanswered(), 0, "records without a response");
+    assert_eq!(statistics.failed(), 0, "failed records");
 }
 
-/// Whether every program gets some records acknowledged now that all faults are healed.
+/// Returns true if every program gets new acknowledgements after all faults are healed.
 fn makes_progress(clients: &mut [Clients]) -> bool {
     clients.iter_mut().all(|clients| {
         let before = clients.acknowledged();
@@ -138,18 +138,18 @@ fn makes_progress(clients: &mut [Clients]) -> bool {
     })
 }
 
-/// The consumers that are not handed, now that all faults are healed, what was acknowledged until now.
+/// Returns the consumers that do not receive all acknowledged records after all faults are healed.
 fn standing(clients: &[Clients]) -> Vec<Event> {
     let mut ends = Ends::new();
     for (partition, end) in clients.iter().flat_map(Clients::ends) {
-        let known = ends.entry(partition).or_default();
-        *known = end.max(*known);
+        let max_end = ends.entry(partition).or_default();
+        *max_end = end.max(*max_end);
     }
     let behind = || clients.iter().flat_map(|clients| clients.behind(&ends)).collect::<Vec<_>>();
     within(PATIENCE, || behind().is_empty().then(Vec::new)).unwrap_or_else(behind)
 }
 
-/// So many brokers, each on a host of its own, and the disk of the last one; a host more for each client program.
+/// Starts the brokers, each on a separate host, with one extra host per client program. Also returns the last broker's disk.
 fn start(brokers: usize) -> (TestCluster, Option<SmallDisk>) {
     let flavor = Flavor::wanted();
     let network = Network::start(brokers + PROGRAMS);
@@ -157,7 +157,7 @@ fn start(brokers: usize) -> (TestCluster, Option<SmallDisk>) {
     let session = setting("SESSION_MS", "9000".to_owned());
     let settings = [("broker.session.timeout.ms", session.as_str()), ("broker.heartbeat.interval.ms", "500")];
     let mut cluster = TestCluster::prepare_on(network, &nodes, &settings).unwrap();
-    // Kafka formats what would be hidden, and ends for good without room.
+    // Not for Kafka: the mount would hide its formatted directory, and a full disk stops it permanently.
     let disk = (flavor == Flavor::Milena).then(|| {
         let data = cluster.node(brokers as i32).folder().join("data");
         fs::create_dir(&data).unwrap();
@@ -182,8 +182,8 @@ fn create(cluster: &TestCluster, topics: &[&str]) {
     };
     let topics = topics.iter().map(topic).collect();
     let request = CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false };
-    let answer = cluster.node(1).ask(7, &request).unwrap();
-    assert!(answer.topics.iter().all(|topic| topic.error_code == 0), "{answer:?}");
+    let response = cluster.node(1).ask(7, &request).unwrap();
+    assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
 }
 
 fn setting<T: FromStr>(name: &str, otherwise: T) -> T {

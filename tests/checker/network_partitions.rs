@@ -1,59 +1,59 @@
-//! Which hosts hear each other no more.
+//! The kinds of network partitions and the links that each one cuts.
 //!
-//! The brokers are the first hosts, in the order of their ids from 1 on; behind them is one for each client program.
+//! The first hosts are the brokers, ordered by id starting at 1. They are followed by one host per client program.
 
 use milena_tests::Dice;
 
-/// A cut, one way: what the first host says, the second one does not hear.
+/// A one-way link, from the first host to the second.
 pub(crate) type Cable = (usize, usize);
 
-/// See the file.
+/// A kind of network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cut {
-    /// A broker from all others, both ways. Its clients still reach it.
+    /// Cuts a broker from all other brokers in both directions. Clients can still reach it.
     Isolate,
-    /// A broker hears no other; they hear it.
+    /// A broker can send to the other brokers but receives nothing from them.
     Deafen,
-    /// A broker is heard by no other; it hears them.
+    /// A broker receives from the other brokers but cannot send to them.
     Silence,
-    /// The brokers fall into two halves.
+    /// Splits the brokers into two groups.
     Split,
-    /// Two brokers, both ways; a third one hears both.
+    /// Cuts two brokers from each other in both directions. The other brokers can reach both.
     Pair,
-    /// Two brokers, one way.
+    /// Cuts two brokers from each other in one direction.
     PairOneWay,
-    /// A client program from a broker, both ways.
+    /// Cuts a client program from a broker in both directions.
     Client,
-    /// The same, one way.
+    /// Cuts a client program from a broker in one direction.
     ClientOneWay,
-    /// A broker from all others and from all clients, both ways.
+    /// Cuts a broker from all other brokers and all clients in both directions.
     Unplug,
 }
 
-/// The cables of a cut around the host `at`, a broker of so many; the rest is up to the dice.
-pub(crate) fn cables(cut: Cut, at: usize, (brokers, clients): (usize, usize), dice: &mut Dice) -> Vec<Cable> {
+/// Returns the links to cut for a partition around the broker host `at`. Other choices are random.
+pub(crate) fn cables(cut: Cut, at: usize, (brokers, clients): (usize, usize), random: &mut Dice) -> Vec<Cable> {
     let others = |end: usize| (0..end).filter(move |host| *host != at);
     let to = |hosts: Vec<usize>| hosts.into_iter().map(move |host| (at, host));
     let from = |hosts: Vec<usize>| hosts.into_iter().map(move |host| (host, at));
-    let one_way = |host: usize, dice: &mut Dice| dice.of(&[(at, host), (host, at)]);
+    let one_way = |host: usize, random: &mut Dice| random.of(&[(at, host), (host, at)]);
     let both = |hosts: Vec<usize>| to(hosts.clone()).chain(from(hosts)).collect();
     let brokers_left: Vec<_> = others(brokers).collect();
     match cut {
         Cut::Isolate => both(brokers_left),
         Cut::Deafen => from(brokers_left).collect(),
         Cut::Silence => to(brokers_left).collect(),
-        Cut::Split => split(at, brokers, dice),
-        Cut::Pair => both(vec![dice.of(&brokers_left)]),
-        Cut::PairOneWay => vec![one_way(dice.of(&brokers_left), dice)],
-        Cut::Client => both(vec![brokers + dice.below(clients)]),
-        Cut::ClientOneWay => vec![one_way(brokers + dice.below(clients), dice)],
+        Cut::Split => split(at, brokers, random),
+        Cut::Pair => both(vec![random.of(&brokers_left)]),
+        Cut::PairOneWay => vec![one_way(random.of(&brokers_left), random)],
+        Cut::Client => both(vec![brokers + random.below(clients)]),
+        Cut::ClientOneWay => vec![one_way(brokers + random.below(clients), random)],
         Cut::Unplug => both(others(brokers + clients).collect()),
     }
 }
 
-/// The smaller half is around `at`.
-fn split(at: usize, brokers: usize, dice: &mut Dice) -> Vec<Cable> {
-    let size = 1 + dice.below(brokers / 2);
+/// Splits the brokers so that the smaller group contains `at`.
+fn split(at: usize, brokers: usize, random: &mut Dice) -> Vec<Cable> {
+    let size = 1 + random.below(brokers / 2);
     let is_here = |host: usize| (host + brokers - at) % brokers < size;
     let pairs = (0..brokers).flat_map(|one| (0..brokers).map(move |two| (one, two)));
     pairs.filter(|(one, two)| is_here(*one) != is_here(*two)).collect()
@@ -61,18 +61,18 @@ fn split(at: usize, brokers: usize, dice: &mut Dice) -> Vec<Cable> {
 
 #[test]
 fn cuts_are_of_their_kind() {
-    let of = |cut| {
-        let mut cables = cables(cut, 1, (3, 2), &mut Dice::new(1, 1));
-        cables.sort_unstable();
-        cables
+    let links_for = |cut| {
+        let mut links = cables(cut, 1, (3, 2), &mut Dice::new(1, 1));
+        links.sort_unstable();
+        links
     };
-    assert_eq!(of(Cut::Isolate), [(0, 1), (1, 0), (1, 2), (2, 1)]);
-    assert_eq!(of(Cut::Split), of(Cut::Isolate));
-    assert_eq!(of(Cut::Deafen), [(0, 1), (2, 1)]);
-    assert_eq!(of(Cut::Silence), [(1, 0), (1, 2)]);
-    assert_eq!(of(Cut::Pair).len(), 2);
-    assert!(matches!(of(Cut::PairOneWay)[..], [(1, 0 | 2) | (0 | 2, 1)]));
-    assert!(matches!(of(Cut::Client)[..], [(1, 3 | 4), (3 | 4, 1)]));
-    assert!(matches!(of(Cut::ClientOneWay)[..], [(1, 3 | 4) | (3 | 4, 1)]));
-    assert_eq!(of(Cut::Unplug).len(), 8);
+    assert_eq!(links_for(Cut::Isolate), [(0, 1), (1, 0), (1, 2), (2, 1)]);
+    assert_eq!(links_for(Cut::Split), links_for(Cut::Isolate));
+    assert_eq!(links_for(Cut::Deafen), [(0, 1), (2, 1)]);
+    assert_eq!(links_for(Cut::Silence), [(1, 0), (1, 2)]);
+    assert_eq!(links_for(Cut::Pair).len(), 2);
+    assert!(matches!(links_for(Cut::PairOneWay)[..], [(1, 0 | 2) | (0 | 2, 1)]));
+    assert!(matches!(links_for(Cut::Client)[..], [(1, 3 | 4), (3 | 4, 1)]));
+    assert!(matches!(links_for(Cut::ClientOneWay)[..], [(1, 3 | 4) | (3 | 4, 1)]));
+    assert_eq!(links_for(Cut::Unplug).len(), 8);
 }

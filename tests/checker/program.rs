@@ -11,17 +11,17 @@ use milena_tests::within;
 
 use crate::PATIENCE;
 
-/// What the events of a program came to so far.
+/// A running summary of a program's events.
 pub(crate) trait Seen: Default + Send + 'static {
     type Event: Send + 'static;
 
-    /// Reads a line; `None` for one that no program prints.
+    /// Parses a line. Returns `None` if it is not a valid event.
     fn parse(line: &str) -> Option<Self::Event>;
 
     fn note(&mut self, event: &Self::Event);
 }
 
-/// See the file.
+/// A running client program and the summary of its output.
 #[derive(Debug)]
 pub(crate) struct Program<S: Seen> {
     name: String,
@@ -31,16 +31,16 @@ pub(crate) struct Program<S: Seen> {
 }
 
 impl<S: Seen> Program<S> {
-    /// Starts it; `folder` keeps what it prints.
-    pub(crate) fn start(name: &str, mut command: Command, folder: &Path) -> Self {
-        let errors = File::create(folder.join(format!("{name}.errors"))).unwrap();
-        let history = File::create(folder.join(format!("{name}.history"))).unwrap();
+    /// Starts the program and saves its output in `dir`.
+    pub(crate) fn start(name: &str, mut command: Command, dir: &Path) -> Self {
+        let errors = File::create(dir.join(format!("{name}.errors"))).unwrap();
+        let history = File::create(dir.join(format!("{name}.history"))).unwrap();
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors).spawn().unwrap();
         let output = child.stdout.take().unwrap();
-        let seen = Arc::new(Mutex::new(S::default()));
-        let shared = seen.clone();
+        let summary = Arc::new(Mutex::new(S::default()));
+        let shared = summary.clone();
         let reader = thread::spawn(move || collect(output, history, &shared));
-        Self { name: name.to_owned(), child, reader: Some(reader), seen }
+        Self { name: name.to_owned(), child, reader: Some(reader), seen: summary }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -51,12 +51,12 @@ impl<S: Seen> Program<S> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What it prints, as it goes on.
+    /// Returns a shared handle to the live summary.
     pub(crate) fn shared(&self) -> Arc<Mutex<S>> {
         self.seen.clone()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status if the program has exited.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().unwrap()
     }
@@ -66,15 +66,15 @@ impl<S: Seen> Program<S> {
         assert!(status.is_ok_and(|status| status.success()), "kill -{signal} {}", self.name);
     }
 
-    /// Ends it at once, and yields what happened.
+    /// Kills the program and returns its events.
     pub(crate) fn kill(mut self) -> Vec<S::Event> {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.events()
     }
 
-    /// Waits for its end, and yields what happened. One that does not end is killed; what it printed until then is judged
-    /// all the same.
+    /// Waits for the program to exit and returns its events. A program that does not exit in time is killed, and its output so
+    /// far is still checked.
     pub(crate) fn history(mut self) -> Vec<S::Event> {
         match within(PATIENCE * 2, || self.child.try_wait().unwrap()) {
             Some(status) => assert!(status.success(), "{} ended with {status}", self.name),
@@ -95,7 +95,7 @@ impl<S: Seen> Drop for Program<S> {
     }
 }
 
-fn collect<S: Seen>(output: ChildStdout, history: File, seen: &Mutex<S>) -> Vec<S::Event> {
+fn collect<S: Seen>(output: ChildStdout, history: File, summary: &Mutex<S>) -> Vec<S::Event> {
     let (mut output, mut history) = (BufReader::new(output), BufWriter::new(history));
     let mut events = Vec::new();
     let mut line = String::new();
@@ -103,8 +103,8 @@ fn collect<S: Seen>(output: ChildStdout, history: File, seen: &Mutex<S>) -> Vec<
         // A killed program may leave a part of a line behind.
         let Some(whole) = line.strip_suffix('\n') else { break };
         writeln!(history, "{whole}").unwrap();
-        let event = S::parse(whole).unwrap_or_else(|| panic!("no event: {whole}"));
-        seen.lock().unwrap_or_else(PoisonError::into_inner).note(&event);
+        let event = S::parse(whole).unwrap_or_else(|| panic!("invalid event: {whole}"));
+        summary.lock().unwrap_or_else(PoisonError::into_inner).note(&event);
         events.push(event);
         line.clear();
     }

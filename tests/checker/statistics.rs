@@ -1,4 +1,4 @@
-//! How much a run did and found, in numbers.
+//! Statistics of a run.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -6,7 +6,7 @@ use crate::faults::Fault;
 use crate::history::{AUDITORS, Event, Place, Record};
 use crate::verdict::Anomaly;
 
-/// Counts of a history.
+/// Event counts of a history.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
     sent: usize,
@@ -23,37 +23,37 @@ pub(crate) struct Figures {
 
 impl Figures {
     pub(crate) fn of(history: &[Event]) -> Self {
-        let mut figures = Self::default();
+        let mut statistics = Self::default();
         let (mut producers, mut consumers) = (HashSet::new(), HashSet::new());
         for event in history {
             match *event {
                 Event::Sent { record, .. } => {
-                    figures.sent += 1;
+                    statistics.sent += 1;
                     producers.insert(record.writer);
                 }
-                Event::Acknowledged { .. } => figures.acknowledged += 1,
-                Event::Failed { .. } => figures.failed += 1,
-                Event::Polled { reader, .. } if reader < AUDITORS => figures.audited += 1,
-                Event::Polled { .. } => figures.polled += 1,
+                Event::Acknowledged { .. } => statistics.acknowledged += 1,
+                Event::Failed { .. } => statistics.failed += 1,
+                Event::Polled { reader, .. } if reader < AUDITORS => statistics.audited += 1,
+                Event::Polled { .. } => statistics.polled += 1,
                 Event::Began { reader, .. } => {
                     consumers.insert(reader);
                 }
-                Event::Told { .. } => figures.told += 1,
-                Event::Leads { .. } => figures.controllers += 1,
+                Event::Told { .. } => statistics.told += 1,
+                Event::Leads { .. } => statistics.controllers += 1,
                 Event::Stood { .. } | Event::Lagged { .. } => {}
             }
         }
-        (figures.producers, figures.consumers) = (producers.len(), consumers.len());
-        figures.resent = resent(history);
-        figures
+        (statistics.producers, statistics.consumers) = (producers.len(), consumers.len());
+        statistics.resent = resent(history);
+        statistics
     }
 
-    /// Records that a producer gave up.
+    /// Returns the number of failed records.
     pub(crate) fn failed(&self) -> usize {
         self.failed
     }
 
-    /// Records of which a producer was told nothing.
+    /// Returns the number of records for which the producer got no result.
     pub(crate) fn unanswered(&self) -> usize {
         self.sent - self.acknowledged - self.failed
     }
@@ -67,16 +67,16 @@ impl Figures {
         let rows = [
             ("faults", faults.values().sum()),
             ("producers", self.producers),
-            ("consumers, the audits among them", self.consumers),
+            ("consumers, including auditors", self.consumers),
             ("records sent", self.sent),
             ("acknowledged", self.acknowledged),
             ("failed", self.failed),
-            ("without an answer", self.unanswered()),
+            ("without a response", self.unanswered()),
             ("sent again by their client in a new session", self.resent),
             ("records polled", self.polled),
             ("records audited", self.audited),
-            ("changes of leaders told", self.told),
-            ("changes of controllers told", self.controllers),
+            ("leader changes observed", self.told),
+            ("controller changes observed", self.controllers),
             ("operations", self.sent + self.polled + self.audited),
             ("anomalies", anomalies.len()),
         ];
@@ -86,7 +86,7 @@ impl Figures {
     }
 }
 
-/// Copies of records beyond the first.
+/// Counts the duplicate copies of records.
 fn resent(history: &[Event]) -> usize {
     let mut places: HashMap<Record, HashSet<Place>> = HashMap::new();
     for event in history {

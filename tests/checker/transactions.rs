@@ -1,7 +1,8 @@
-//! Producers and copiers with transactions, which are killed and succeeded while everything else goes wrong.
+//! Transactional producers and copiers, which are killed or replaced by a successor while the other faults are injected.
 //!
-//! A program of each family writes transactions of a few records, aborts some, reads what others committed, and copies all of
-//! it exactly once with the offsets of its group. franz-go speaks version 2 of the protocol, librdkafka version 1.
+//! One program per client family writes transactions of a few records and aborts some. It also reads what others committed, and
+//! copies it exactly once using its group's offsets. franz-go uses version 2 of the transaction protocol, and librdkafka uses
+//! version 1.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -17,24 +18,24 @@ use verdict::Anomaly;
 mod history;
 mod verdict;
 
-/// Where transactions are written.
+/// The topic that transactions are written to.
 pub(crate) const TOPIC: &str = "transacted";
-/// A family, its first transactional id, which also names its group, and where its copies go.
+/// For each client family: its name, its first transactional id (also the name of its group), and the topic for its copies.
 const FAMILIES: [(&str, u32, &str); 2] =
     [("franz-go", 300, "copies-300"), ("librdkafka", verdict::VERSION_1_FROM, "copies-400")];
-/// Producers, and copiers, of a program.
+/// Number of producers, and of copiers, per program.
 const EACH: u32 = 2;
-/// Sessions that a process may begin before they are those of its successor.
+/// The number of session ids that are reserved for each process.
 const SESSIONS_EACH: u32 = 50;
-/// Records that every program must commit after a round, and copy, before the next one begins.
+/// Number of commits and copies that every program needs after a round before the next round starts.
 const PROGRESS: u64 = 20;
 
-/// The topics of this module.
+/// Returns the topics that the transactional programs use.
 pub(crate) fn topics() -> impl Iterator<Item = &'static str> {
     [TOPIC].into_iter().chain(FAMILIES.map(|(_, _, copies)| copies))
 }
 
-/// What a program committed so far.
+/// The commit counts of a program so far.
 #[derive(Debug, Default)]
 struct Seen {
     committed: u64,
@@ -57,7 +58,7 @@ impl program::Seen for Seen {
     }
 }
 
-/// One family, its program that works, and one that it has succeeded.
+/// A client family with its active program and, optionally, the replaced program that is now a zombie.
 struct Family {
     number: usize,
     processes: u32,
@@ -73,22 +74,22 @@ pub(crate) struct Transactors<'a> {
 }
 
 impl<'a> Transactors<'a> {
-    pub(crate) fn start(scene: Scene<'a>) -> Self {
+    pub(crate) fn start(workload: Scene<'a>) -> Self {
         let family = |number| {
-            let program = start(scene, number, 0);
+            let program = start(workload, number, 0);
             Family { number, processes: 1, program, zombie: None }
         };
-        Self { scene, families: (0..FAMILIES.len()).map(family).collect(), histories: Vec::new() }
+        Self { scene: workload, families: (0..FAMILIES.len()).map(family).collect(), histories: Vec::new() }
     }
 
-    /// Kills programs, or lets another one succeed them.
-    pub(crate) fn disturb(&mut self, dice: &mut Dice) {
+    /// Randomly kills each program or pauses it as a zombie, and starts its successor.
+    pub(crate) fn disturb(&mut self, random: &mut Dice) {
         for family in &mut self.families {
-            // It has been refused since the last round, or never will be.
+            // The zombie was fenced during the last round, or never will be.
             self.histories.extend(family.zombie.take().map(Program::kill));
-            let is_killed = dice.percent(30);
-            let is_succeeded = !is_killed && dice.percent(40);
-            match (is_killed, is_succeeded) {
+            let is_killed = random.percent(30);
+            let is_replaced = !is_killed && random.percent(40);
+            match (is_killed, is_replaced) {
                 (false, false) => continue,
                 (_, true) => family.program.signal("STOP"),
                 _ => {}
@@ -96,15 +97,15 @@ impl<'a> Transactors<'a> {
             let next = start(self.scene, family.number, family.processes);
             let last = std::mem::replace(&mut family.program, next);
             family.processes += 1;
-            eprintln!("{}: {}", last.name(), if is_succeeded { "succeeded" } else { "killed" });
-            match is_succeeded {
+            eprintln!("{}: {}", last.name(), if is_replaced { "replaced" } else { "killed" });
+            match is_replaced {
                 true => family.zombie = Some(last),
                 false => self.histories.push(last.kill()),
             }
         }
     }
 
-    /// Lets those go on that were succeeded while they were stopped.
+    /// Resumes the programs that were replaced while they were paused.
     pub(crate) fn wake_zombies(&self) {
         for zombie in self.families.iter().filter_map(|family| family.zombie.as_ref()) {
             zombie.signal("USR1");
@@ -112,39 +113,39 @@ impl<'a> Transactors<'a> {
         }
     }
 
-    /// Whether every program commits some transactions and copies now that all faults are healed.
+    /// Returns true if every program commits transactions and copies after all faults are healed.
     pub(crate) fn make_progress(&mut self) -> bool {
         self.families.iter_mut().all(|family| {
             if let Some(status) = family.program.ended() {
                 panic!("{} ended with {status}", family.program.name());
             }
             let done = || {
-                let seen = family.program.seen();
-                (seen.committed, seen.copied)
+                let summary = family.program.seen();
+                (summary.committed, summary.copied)
             };
             let (committed, copied) = done();
-            let goes_on = || {
+            let has_progressed = || {
                 let (now_committed, now_copied) = done();
                 (now_committed >= committed + PROGRESS && now_copied >= copied + PROGRESS).then_some(())
             };
-            within(PATIENCE, goes_on).is_some()
+            within(PATIENCE, has_progressed).is_some()
         })
     }
 
-    /// Ends the programs, copies what is left, and closes the case but for the audits.
+    /// Stops the programs and copies the remaining records. Only the audits are left to run after this.
     pub(crate) fn end(mut self) -> Case<'a> {
         for family in self.families {
             family.program.signal("TERM");
             self.histories.extend(family.zombie.map(Program::kill));
             self.histories.push(family.program.history());
         }
-        let mut case = Case { scene: self.scene, histories: self.histories };
-        case.ask("settle", 0);
-        case
+        let mut histories = Case { scene: self.scene, histories: self.histories };
+        histories.ask("settle", 0);
+        histories
     }
 }
 
-/// Everything that the programs said.
+/// The output of all transactional programs.
 pub(crate) struct Case<'a> {
     scene: Scene<'a>,
     histories: Vec<Vec<Step>>,
@@ -156,18 +157,18 @@ impl Case<'_> {
         self.ask("audit-transactions", reader);
     }
 
-    /// Runs a program beside the faults, for each family.
-    fn ask(&mut self, what: &str, reader: u32) {
+    /// Runs a program for each family, on a host that no fault affects.
+    fn ask(&mut self, mode: &str, reader: u32) {
         for (_, first, copies) in FAMILIES {
             let mut program = franz();
             let target = format!("{TOPIC}:{}", self.scene.partitions);
-            program.args([self.scene.bootstrap, &target, what, copies]);
+            program.args([self.scene.bootstrap, &target, mode, copies]);
             program.args([first, reader, 0, EACH, self.scene.rate].map(|number| number.to_string()));
-            self.histories.push(Program::<Seen>::start(what, program, self.scene.folder).history());
+            self.histories.push(Program::<Seen>::start(mode, program, self.scene.folder).history());
         }
     }
 
-    /// The anomalies of version 2 of the protocol, and those of version 1.
+    /// Returns the anomalies of protocol version 2, and those of version 1.
     pub(crate) fn judge(&self) -> (BTreeSet<Anomaly>, BTreeSet<Anomaly>) {
         let count = |is: fn(&Step) -> bool| self.histories.iter().flatten().filter(|step| is(step)).count();
         let rows = [
@@ -183,20 +184,20 @@ impl Case<'_> {
     }
 }
 
-fn start(scene: Scene<'_>, number: usize, process: u32) -> Program<Seen> {
+fn start(workload: Scene<'_>, number: usize, process: u32) -> Program<Seen> {
     let (family, first, copies) = FAMILIES[number];
-    let numbers = [first, process * SESSIONS_EACH, EACH, EACH, scene.rate].map(|number| number.to_string());
-    let partitions = scene.partitions.to_string();
+    let numbers = [first, process * SESSIONS_EACH, EACH, EACH, workload.rate].map(|number| number.to_string());
+    let partitions = workload.partitions.to_string();
     let mut program;
     if family == "franz-go" {
         program = franz();
-        program.args([scene.bootstrap, &format!("{TOPIC}:{partitions}"), "transact", copies]);
+        program.args([workload.bootstrap, &format!("{TOPIC}:{partitions}"), "transact", copies]);
     } else {
         program = Command::new(milena_tests::paths::cache().join("clients/venv/bin/python"));
         program.arg(milena_tests::paths::repository().join("tests/clients/python/transact.py"));
-        program.args([scene.bootstrap, TOPIC, &partitions, copies]);
+        program.args([workload.bootstrap, TOPIC, &partitions, copies]);
     }
     program.args(numbers);
-    let host: &Host = &scene.hosts[number];
-    Program::start(&format!("{family}-{process}-transactions"), host.enter(&program), scene.folder)
+    let host: &Host = &workload.hosts[number];
+    Program::start(&format!("{family}-{process}-transactions"), host.enter(&program), workload.folder)
 }

@@ -1,51 +1,52 @@
-//! Decides from a history alone what the cluster did wrong. Pure: events in, anomalies out.
+//! Finds consistency violations in a history. This is a pure function from events to anomalies.
 //!
-//! It holds for topics that nobody deletes from, with idempotent producers and without transactions: their offsets have no
-//! holes, and every record that is there once is there at the end. The history must end with audits: each of some readers
-//! below [`AUDITORS`] has read every partition from its first offset to its end after the last answer to a producer.
+//! The checks assume idempotent producers, no transactions and no deletion. Offsets then have no gaps, and every record that was
+//! ever stored still exists at the end. The history must end with audits: readers with ids below [`AUDITORS`] that each read
+//! every partition completely after the last response to a producer.
 //!
-//! Brokers know a record again by producer id, epoch and sequence. librdkafka takes a new epoch when a request behind
-//! another one comes out of order, and sends again what may be stored already: two copies of two sessions are its doing.
-//! Leaders that move are enough, as the thread of the new one may send what comes next before the thread of the old one
-//! has put back what was refused: 60 moves of six leaders under four producers left 150 copies on Apache Kafka 4.3, 16 here.
+//! Brokers deduplicate records by producer id, epoch and sequence. librdkafka bumps its epoch when a request that follows another
+//! one is out of order, and resends records that may already be stored. Duplicates across two sessions are therefore caused by
+//! the client. A leader change is enough to trigger this: librdkafka's thread for the new leader may send the next batch before
+//! the thread for the old leader has requeued the rejected one. 60 moves of six leaders with four producers caused 150 duplicates
+//! on Apache Kafka 4.3 and 16 on Milena.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use crate::history::{AUDITORS, Event, Place, Record, Term};
 
-/// What must not be.
+/// A violation of Kafka's guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Anomaly {
-    /// Acknowledged, and not there at the end.
+    /// An acknowledged record is missing at the end.
     LostWrite { record: Record, place: Option<Place> },
-    /// Served to a consumer, and not there at the end.
+    /// A record that a consumer received is missing at the end.
     LostRead { record: Record, place: Place },
-    /// Stored twice in one session of its producer.
+    /// A record was stored twice within one session of its producer.
     Duplicate { record: Record, places: [Place; 2] },
-    /// Served, and never sent to this partition.
+    /// A consumer received a record that was never sent to this partition.
     Phantom { record: Record, place: Place },
-    /// One offset, two records: read by two, or acknowledged and read.
+    /// One offset has two different records, in two reads or in an acknowledgement and a read.
     InconsistentOffset { place: Place, records: [Record; 2] },
-    /// A consumer was handed an offset that is not behind the one before.
+    /// A consumer received an offset that is not higher than the previous one.
     NonMonotonicPoll { reader: u32, place: Place, expected: i64 },
-    /// A consumer was not handed offsets that are there.
+    /// A consumer skipped existing offsets.
     SkippedPoll { reader: u32, place: Place, expected: i64 },
     /// Records of one producer are not in the order in which it sent them.
     NonMonotonicSend { place: Place, records: [Record; 2] },
-    /// A broker told of an older epoch of leaders after a newer one.
+    /// A broker reported an older leader epoch after a newer one.
     StaleMetadata { broker: u32, term: Term, newer: i64 },
-    /// Clients were told of two leaders of one epoch.
+    /// Brokers reported two different leaders for one epoch.
     TwoLeaders { term: Term, leaders: [i64; 2] },
     /// Two controllers led the metadata quorum in one epoch.
     TwoControllers { epoch: i64, leaders: [i64; 2] },
-    /// A consumer was not handed records that are there, for long after the last fault was healed.
+    /// A consumer did not receive existing records, long after the last fault was healed.
     StandingConsumer { reader: u32, place: Place },
-    /// Replicas of a node did not get in sync, for as long.
+    /// A node's replicas did not get in sync, long after the last fault was healed.
     StandingReplicas { node: i32 },
 }
 
 impl Anomaly {
-    /// Its kind, for counting.
+    /// Returns the name of the anomaly's kind, for the statistics.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::LostWrite { .. } => "lost write",
@@ -59,13 +60,13 @@ impl Anomaly {
             Self::StaleMetadata { .. } => "stale metadata",
             Self::TwoLeaders { .. } => "two leaders",
             Self::TwoControllers { .. } => "two controllers",
-            Self::StandingConsumer { .. } => "standing consumer",
-            Self::StandingReplicas { .. } => "standing replicas",
+            Self::StandingConsumer { .. } => "stalled consumer",
+            Self::StandingReplicas { .. } => "stalled replicas",
         }
     }
 }
 
-/// Every anomaly once, in a stable order.
+/// Returns each anomaly once, in a stable order.
 pub(crate) fn judge(history: &[Event]) -> BTreeSet<Anomaly> {
     let mut anomalies = of_places(history);
     anomalies.extend(of_readers(history));
@@ -79,10 +80,10 @@ pub(crate) fn judge(history: &[Event]) -> BTreeSet<Anomaly> {
     anomalies
 }
 
-/// The log as an audit found it.
+/// The records that an audit read.
 type Log = BTreeMap<Place, Record>;
 
-/// What each auditor found; the first one is always among them, so that a history without an audit has lost all.
+/// Returns the log that each auditor read. Auditor 0 is always included, so all records count as lost if there was no audit.
 fn audited(history: &[Event]) -> BTreeMap<u32, Log> {
     let mut logs = BTreeMap::from([(0, Log::new())]);
     for event in history {
@@ -99,7 +100,7 @@ fn audited(history: &[Event]) -> BTreeMap<u32, Log> {
     logs
 }
 
-/// Where each record was, by every answer: once, where it was sent to, and alone at its offset.
+/// Checks that each record has one offset, is in the partition that it was sent to, and is alone at that offset.
 fn of_places(history: &[Event]) -> BTreeSet<Anomaly> {
     let sent: HashMap<Record, u32> = history.iter().filter_map(sending).collect();
     let sessions = sessions(history);
@@ -120,25 +121,25 @@ fn of_places(history: &[Event]) -> BTreeSet<Anomaly> {
         if at_place != record {
             anomalies.insert(Anomaly::InconsistentOffset { place, records: [at_place, record] });
         }
-        let of_record = *places.entry(record).or_insert(place);
-        let is_resent = || match (sessions.get(&of_record), sessions.get(&place)) {
+        let first_place = *places.entry(record).or_insert(place);
+        let is_resent = || match (sessions.get(&first_place), sessions.get(&place)) {
             (Some(one), Some(other)) => one != other,
             _ => false,
         };
-        if of_record != place && !is_resent() {
-            anomalies.insert(Anomaly::Duplicate { record, places: [of_record, place] });
+        if first_place != place && !is_resent() {
+            anomalies.insert(Anomaly::Duplicate { record, places: [first_place, place] });
         }
     }
     anomalies
 }
 
-/// The sessions of records, as far as clients tell.
+/// Returns the producer session of each record, where a client reported it.
 pub(crate) fn sessions(history: &[Event]) -> HashMap<Place, i64> {
-    let told = history.iter().filter_map(|event| match *event {
+    let reported = history.iter().filter_map(|event| match *event {
         Event::Polled { place, session, .. } => Some((place, session?)),
         _ => None,
     });
-    told.collect()
+    reported.collect()
 }
 
 fn sending(event: &Event) -> Option<(Record, u32)> {
@@ -148,7 +149,7 @@ fn sending(event: &Event) -> Option<(Record, u32)> {
     }
 }
 
-/// What each consumer was handed, one offset after the other.
+/// Checks that each consumer received consecutive offsets.
 fn of_readers(history: &[Event]) -> Vec<Anomaly> {
     let mut expected = HashMap::new();
     let mut anomalies = Vec::new();
@@ -174,7 +175,7 @@ fn of_readers(history: &[Event]) -> Vec<Anomaly> {
     anomalies
 }
 
-/// Epochs of each partition go on at each broker, restarts of it included, and have one leader at all of them.
+/// Checks that leader epochs never decrease on a broker, even across restarts, and that all brokers agree on each epoch's leader.
 fn of_metadata(history: &[Event]) -> Vec<Anomaly> {
     let (mut epochs, mut leaders) = (HashMap::new(), HashMap::new());
     let mut anomalies = Vec::new();
@@ -185,38 +186,38 @@ fn of_metadata(history: &[Event]) -> Vec<Anomaly> {
             anomalies.push(Anomaly::StaleMetadata { broker, term, newer: *newer });
         }
         *newer = term.epoch.max(*newer);
-        let known = *leaders.entry(term).or_insert(leader);
-        if known < 0 {
+        let first_leader = *leaders.entry(term).or_insert(leader);
+        if first_leader < 0 {
             leaders.insert(term, leader);
-        } else if leader >= 0 && leader != known {
-            anomalies.push(Anomaly::TwoLeaders { term, leaders: [known, leader] });
+        } else if leader >= 0 && leader != first_leader {
+            anomalies.push(Anomaly::TwoLeaders { term, leaders: [first_leader, leader] });
         }
     }
     anomalies
 }
 
-/// An epoch of the metadata quorum has one leader.
+/// Checks that each epoch of the metadata quorum has only one leader.
 fn of_quorum(history: &[Event]) -> Vec<Anomaly> {
     let mut leaders = HashMap::new();
     let mut anomalies = Vec::new();
     for event in history {
         let Event::Leads { epoch, leader } = *event else { continue };
-        let known = *leaders.entry(epoch).or_insert(leader);
-        if known != leader {
-            anomalies.push(Anomaly::TwoControllers { epoch, leaders: [known, leader] });
+        let first_leader = *leaders.entry(epoch).or_insert(leader);
+        if first_leader != leader {
+            anomalies.push(Anomaly::TwoControllers { epoch, leaders: [first_leader, leader] });
         }
     }
     anomalies
 }
 
-/// What was acknowledged or served is there at the end.
+/// Checks that every acknowledged or consumed record exists at the end.
 fn of_losses(history: &[Event], log: &Log) -> Vec<Anomaly> {
-    let kept: HashSet<Record> = log.values().copied().collect();
+    let stored: HashSet<Record> = log.values().copied().collect();
     let losses = history.iter().filter_map(|event| match *event {
-        Event::Acknowledged { record, place } if !kept.contains(&record) => {
+        Event::Acknowledged { record, place } if !stored.contains(&record) => {
             Some(Anomaly::LostWrite { record, place: (place.offset >= 0).then_some(place) })
         }
-        Event::Polled { record, place, .. } if !kept.contains(&record) => {
+        Event::Polled { record, place, .. } if !stored.contains(&record) => {
             Some(Anomaly::LostRead { record, place })
         }
         _ => None,
@@ -224,7 +225,7 @@ fn of_losses(history: &[Event], log: &Log) -> Vec<Anomaly> {
     losses.collect()
 }
 
-/// The records of a session are in each partition in the order of their numbers.
+/// Checks that the records of a session are ordered by number in each partition.
 fn of_order(log: &Log, sessions: &HashMap<Place, i64>) -> Vec<Anomaly> {
     let mut last = HashMap::new();
     let mut anomalies = Vec::new();
@@ -243,12 +244,13 @@ fn of_order(log: &Log, sessions: &HashMap<Place, i64>) -> Vec<Anomaly> {
 mod tests {
     use super::*;
 
-    /// A history by its lines, and an audit that finds records of `log`, each `partition offset writer number`.
+    /// Checks the history in `lines`, followed by an audit that reads `log`. Each `log` entry is `partition offset writer
+    /// number`.
     fn judged(lines: &[&str], log: &[&str]) -> Vec<Anomaly> {
         let audit = ["B 0 0 0", "B 0 1 0"].into_iter().map(str::to_owned);
         let audit = audit.chain(log.iter().map(|line| format!("R 0 {line}")));
         let lines = lines.iter().map(|line| (*line).to_owned()).chain(audit);
-        let history: Vec<_> = lines.map(|line| Event::parse(&line).expect("a line")).collect();
+        let history: Vec<_> = lines.map(|line| Event::parse(&line).expect("a valid line")).collect();
         judge(&history).into_iter().collect()
     }
 
@@ -345,12 +347,12 @@ mod tests {
 
     #[test]
     fn offset_with_two_records_is_inconsistent() {
-        // Two consumers read different records, or a producer was told of another one.
+        // Two consumers read different records, or the offset was acknowledged for a different record.
         let read = judged(&with(&["B 70 0 0", "R 70 0 0 1 2"]), &["0 0 1 1", "0 1 1 2"]);
         assert_eq!(kinds(&read), ["duplicate", "inconsistent offset"]);
-        let told = judged(&with(&["A 1 2 0 0"]), &["0 0 1 1"]);
+        let acknowledged = judged(&with(&["A 1 2 0 0"]), &["0 0 1 1"]);
         let records = [record(1, 2), record(1, 1)];
-        assert!(told.contains(&Anomaly::InconsistentOffset { place: place(0, 0), records }), "{told:?}");
+        assert!(acknowledged.contains(&Anomaly::InconsistentOffset { place: place(0, 0), records }), "{acknowledged:?}");
     }
 
     #[test]
@@ -365,7 +367,7 @@ mod tests {
         let skipped = [Anomaly::SkippedPoll { reader: 70, place: place(0, 1), expected: 0 }];
         let found = judged(&with(&["B 70 0 0", "R 70 0 1 1 2"]), &["0 0 1 1", "0 1 1 2"]);
         assert_eq!(found, skipped);
-        // The audit is a reader, too: a hole in the log is one.
+        // An auditor is also a reader, so a gap in the log counts as a skipped poll.
         let found = judged(&SENT, &["0 1 1 1"]);
         assert_eq!(kinds(&found), ["skipped poll"]);
     }
@@ -401,8 +403,8 @@ mod tests {
 
     #[test]
     fn consumers_and_replicas_that_stand_are_anomalies() {
-        let stood = Event::Stood { reader: 70, place: place(0, 3) };
-        let found: Vec<_> = judge(&[stood, Event::Lagged { node: 2 }]).into_iter().collect();
+        let stalled = Event::Stood { reader: 70, place: place(0, 3) };
+        let found: Vec<_> = judge(&[stalled, Event::Lagged { node: 2 }]).into_iter().collect();
         let consumer = Anomaly::StandingConsumer { reader: 70, place: place(0, 3) };
         assert_eq!(found, [consumer, Anomaly::StandingReplicas { node: 2 }]);
     }

@@ -1,4 +1,4 @@
-//! Five families of clients, and our own tools, log in by access tokens of an identity provider on loopback.
+//! Five client families and Milena's tools authenticate with access tokens from an identity provider on loopback.
 
 use std::fs;
 use std::path::PathBuf;
@@ -59,7 +59,7 @@ impl Stage {
         path
     }
 
-    /// The settings of a client of Java that gets its tokens from `url`.
+    /// Writes the properties of a Java client that gets its tokens from `url`, and returns the path.
     fn properties(&self, url: &str) -> PathBuf {
         let handler = format!("{PACKAGE}.OAuthBearerLoginCallbackHandler");
         let credentials = "sasl.oauthbearer.client.credentials.client";
@@ -76,7 +76,7 @@ impl Stage {
         self.file("java.properties", &lines.join("\n"))
     }
 
-    /// What the client of a family prints that gets its tokens from `provider`.
+    /// Runs a client of `family` with tokens from `provider` and returns its output.
     fn run(&self, family: &str, provider: &IdentityProvider) -> anyhow::Result<String> {
         let (url, token) = (provider.token_url(), provider.token(&json!({})).unwrap());
         let file = |settings: Value| self.file("settings.json", &settings.to_string());
@@ -143,38 +143,38 @@ impl Stage {
 #[test]
 fn every_family_gets_in_by_a_token_and_not_by_one_of_a_stranger() {
     let provider = IdentityProvider::start().unwrap();
-    let stage = Stage::start(&provider);
-    let stranger = IdentityProvider::start().unwrap();
+    let fixture = Stage::start(&provider);
+    let untrusted = IdentityProvider::start().unwrap();
     for (family, expected, error) in [
         ("java", "read ", r#"SaslAuthenticationException: {"status":"invalid_token"}"#),
         ("confluent", "read ", "invalid_token"),
-        // The others say no more.
+        // The other clients do not report the reason.
         ("kafka-python", "read ", "Timeout"),
         ("franz-go", "read ", "oauth"),
         ("kafkajs", "read ", "Closed connection"),
         ("milena", TOPIC, r#"{"status":"invalid_token"}"#),
     ] {
-        let printed = stage.run(family, &provider).unwrap_or_else(|error| panic!("{family}: {error:#}"));
+        let printed = fixture.run(family, &provider).unwrap_or_else(|error| panic!("{family}: {error:#}"));
         assert!(printed.contains(expected), "{family}: {printed}");
-        let refused = stage.run(family, &stranger).expect_err("a token of a stranger").to_string();
-        assert!(refused.contains(error), "{family}: {refused}");
+        let error_text = fixture.run(family, &untrusted).expect_err("a token from an untrusted provider").to_string();
+        assert!(error_text.contains(error), "{family}: {error_text}");
     }
-    drop(stage.broker);
+    drop(fixture.broker);
 }
 
-/// What a client of Java says where its token is in order but for one thing.
+/// Checks the Java client's error for tokens that are invalid in exactly one way.
 #[test]
 fn java_clients_learn_that_their_token_is_refused() {
     let provider = IdentityProvider::start().unwrap();
-    let stage = Stage::start(&provider);
+    let fixture = Stage::start(&provider);
     for changes in
         [json!({"aud": "others"}), json!({"iss": "https://others"}), json!({"exp": 1_000_000_000, "iat": 1})]
     {
-        let token = stage.file("token", &provider.token(&changes).unwrap());
+        let token = fixture.file("token", &provider.token(&changes).unwrap());
         let url = format!("file://{}", token.display());
         let mut command = java::java_with(&paths::cache().join("clients/java"));
-        command.arg(format!("-D{ALLOWED_URLS}={url}")).arg("Secured").arg(stage.properties(&url)).arg(TOPIC);
-        let refused = java::run(command, "").expect_err("a refused token").to_string();
-        assert!(refused.contains(r#"SaslAuthenticationException: {"status":"invalid_token"}"#), "{refused}");
+        command.arg(format!("-D{ALLOWED_URLS}={url}")).arg("Secured").arg(fixture.properties(&url)).arg(TOPIC);
+        let error_text = java::run(command, "").expect_err("an invalid token").to_string();
+        assert!(error_text.contains(r#"SaslAuthenticationException: {"status":"invalid_token"}"#), "{error_text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Our own administration client, which the operator uses.
+//! Tests Milena's admin client, which the operator uses.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ async fn admin_creates_grows_configures_and_deletes() {
     broker.kill();
     broker.restart().unwrap();
     let listed = admin.list_topics().await.unwrap();
-    assert_eq!(listed[TOPIC].as_ref().unwrap().partitions.len(), 5, "dials again and finds the topic");
+    assert_eq!(listed[TOPIC].as_ref().unwrap().partitions.len(), 5, "reconnects and finds the topic");
     assert_eq!(admin.delete_topics(&[TOPIC.to_owned()]).await.unwrap()[TOPIC], Ok(()));
     assert!(!admin.list_topics().await.unwrap().contains_key(TOPIC));
 }

@@ -1,9 +1,9 @@
-//! What six families of clients can do with one broker: every codec, kind of record, large records, a thousand topics,
-//! configurations, log directories, offsets of groups; and what one has written, all of them read.
+//! Tests six client families against one broker: all codecs and kinds of records, large records, a thousand topics, configs, log
+//! directories and group offsets. Every family reads what each family wrote.
 //!
-//! The programs beside this file get what to produce as JSON and print what they read as lines of JSON, so that this
-//! file alone says what is right. kcat has neither timestamps nor administration. kafkajs speaks the oldest versions of
-//! the protocol (Produce 7, Fetch 11), franz-go and the Java client the newest.
+//! The client programs next to this file take the records to produce as JSON and print the records that they read as JSON lines,
+//! so all expectations are in this file. kcat cannot set timestamps and has no admin API. kafkajs uses the oldest protocol
+//! versions (Produce 7, Fetch 11), and franz-go and the Java client use the newest.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::process::Command;
@@ -22,16 +22,16 @@ use serde::{Deserialize, Serialize};
 
 use super::python;
 
-/// How long any step may take on a busy machine.
+/// Timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Programs that run at a time.
+/// Number of programs that run concurrently.
 const WORKERS: usize = 3;
 const FAMILIES: [&str; 6] = ["kcat", "confluent", "kafka-python", "franz-go", "kafkajs", "java"];
-/// Their producers refuse a header without a value.
+/// Families whose producers reject a header with a null value.
 const WITHOUT_NULL_HEADERS: [&str; 2] = ["kafka-python", "kafkajs"];
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
-/// When the first record was made, by its producer's clock.
+/// The producer timestamp of the first record.
 const START_MS: i64 = 1_700_000_000_000;
 /// 10 MiB.
 const LARGE_BYTES: usize = 10 * 1024 * 1024;
@@ -46,7 +46,7 @@ const TOPICS: [(&str, &[(&str, &str)]); 3] = [
     ("stamped", &[("message.timestamp.type", "LogAppendTime")]),
 ];
 
-/// What one producer sends with one codec.
+/// The records that one producer sends with one codec.
 #[derive(Debug, Serialize)]
 struct Batch {
     topic: String,
@@ -64,7 +64,7 @@ struct Record {
     timestamp: i64,
 }
 
-/// A record that was read; a long value is told by its length and checksum.
+/// A record that a client read. A long value is replaced by its length and checksum.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 struct Shown {
     topic: String,
@@ -75,7 +75,7 @@ struct Shown {
     headers: Vec<(String, Option<String>)>,
 }
 
-/// The kinds of record that each codec must carry. The order suits kcat, which sends in groups of a kind.
+/// Returns the kinds of records to test with each codec. Similar records are adjacent, because kcat sends each kind in one run.
 fn kinds(family: &str, codec: &str) -> Vec<Record> {
     let record = |index: i64, key: Option<&str>, value: Option<&str>| Record {
         key: key.map(str::to_owned),
@@ -118,12 +118,12 @@ fn plan(family: &str) -> Vec<Batch> {
     plan
 }
 
-/// What everybody must read of a topic, but for the timestamps where the broker or kcat chose them.
+/// Returns the records that every client must read from a topic. Timestamps that the broker or kcat chose will differ.
 fn expected(family: &str, topic: &str) -> Vec<Shown> {
     let topic = format!("{topic}-{family}");
     let batches = plan(family).into_iter().filter(|batch| batch.topic == topic);
     let records = batches.flat_map(|batch| batch.records);
-    let shown = |(offset, record): (i64, Record)| Shown {
+    let to_consumed = |(offset, record): (i64, Record)| Shown {
         topic: topic.clone(),
         offset,
         timestamp: record.timestamp,
@@ -131,7 +131,7 @@ fn expected(family: &str, topic: &str) -> Vec<Shown> {
         value: record.value.map(|value| abbreviated(value.repeat(record.repeat))),
         headers: record.headers,
     };
-    (0..).zip(records).map(shown).collect()
+    (0..).zip(records).map(to_consumed).collect()
 }
 
 fn abbreviated(value: String) -> String {
@@ -146,7 +146,7 @@ fn now_ms() -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
-/// Runs `work` for each item, some at a time; the results are in the order of the items.
+/// Runs `work` for each item on a few threads. Returns the results in the order of the items.
 fn for_each<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let queue: Mutex<VecDeque<_>> = Mutex::new(items.iter().enumerate().collect());
     let done = Mutex::new(BTreeMap::new());
@@ -164,7 +164,7 @@ fn for_each<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec
     done.into_inner().unwrap().into_values().collect()
 }
 
-/// The program of a family that takes a command and its arguments.
+/// Builds the command line that runs `command` with the program of a family.
 fn program(family: &str, bootstrap: &str, command: &str, arguments: &[String]) -> Command {
     let mut program = match family {
         "confluent" => python("confluent_breadth.py"),
@@ -216,7 +216,7 @@ fn read(family: &str, bootstrap: &str, topics: &[String]) -> Vec<Shown> {
     lines.map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{family}: {e}: {line}"))).collect()
 }
 
-/// kcat has one set of headers, and one meaning of nothing, for all records of a run.
+/// Runs kcat once per group of similar records, because its headers and its null handling apply to a whole run.
 fn kcat_writes(bootstrap: &str, batch: &Batch) {
     let is_null = |record: &Record| record.key.is_none() || record.value.is_none();
     let same = |one: &Record, next: &Record| is_null(one) == is_null(next) && one.headers == next.headers;
@@ -297,7 +297,7 @@ fn create(broker: &TestBroker, topics: &[(String, &[(&str, &str)])]) {
     }
 }
 
-/// The batches of a topic, as they are stored.
+/// Returns the batches of a topic as they are stored.
 fn stored(broker: &TestBroker, topic: &str) -> Vec<RecordBatch> {
     let partition = FetchPartition { partition_max_bytes: 1 << 24, ..FetchPartition::default() };
     let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() }];
@@ -313,8 +313,8 @@ fn stored_codecs(broker: &TestBroker, topic: &str) -> BTreeSet<&'static str> {
     batches.iter().map(|batch| batch.header().attributes.compression().unwrap().name()).collect()
 }
 
-/// A topic whose log was compacted to an empty batch, one that lost a record, and one that is whole; what is to be
-/// read of it.
+/// Creates a topic that is compacted to one empty batch, one batch that lost a record, and one complete batch. Returns the
+/// records that clients must read from it.
 fn compact(broker: &TestBroker) -> Vec<Shown> {
     let configs =
         [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
@@ -338,7 +338,7 @@ fn compact(broker: &TestBroker) -> Vec<Shown> {
     eventually("a batch without records", PATIENCE, || {
         stored(broker, COMPACTED).iter().any(|batch| batch.header().count == 0).then_some(())
     });
-    let shown = |(offset, value): (i64, &str)| Shown {
+    let to_consumed = |(offset, value): (i64, &str)| Shown {
         topic: COMPACTED.to_owned(),
         offset,
         timestamp: START_MS + offset / 2 * 60_000,
@@ -346,7 +346,7 @@ fn compact(broker: &TestBroker) -> Vec<Shown> {
         value: Some(value.to_owned()),
         headers: Vec::new(),
     };
-    [(3, "two"), (4, "one"), (5, "two")].map(shown).into()
+    [(3, "two"), (4, "one"), (5, "two")].map(to_consumed).into()
 }
 
 /// Pitfalls 15 and 42.
@@ -362,14 +362,14 @@ fn what_one_family_writes_all_of_them_read() {
     let started = now_ms();
     for_each(&FAMILIES, |family| write(family, &bootstrap));
     let written = started..=now_ms();
-    let mut wanted = BTreeMap::from([(COMPACTED.to_owned(), compact(&broker))]);
+    let mut expected_records = BTreeMap::from([(COMPACTED.to_owned(), compact(&broker))]);
     for family in FAMILIES {
         assert_eq!(stored_codecs(&broker, &format!("mixed-{family}")), CODECS.map(Compression::name).into());
         for (topic, _) in TOPICS {
-            wanted.insert(format!("{topic}-{family}"), expected(family, topic));
+            expected_records.insert(format!("{topic}-{family}"), expected(family, topic));
         }
     }
-    let counts: Vec<_> = wanted.iter().map(|(topic, records)| format!("{topic}:{}", records.len())).collect();
+    let counts: Vec<_> = expected_records.iter().map(|(topic, records)| format!("{topic}:{}", records.len())).collect();
     let all = for_each(&FAMILIES, |family| read(family, &bootstrap, &counts));
     for (reader, read) in FAMILIES.iter().zip(all) {
         let mut by_topic: BTreeMap<String, Vec<Shown>> = BTreeMap::new();
@@ -378,11 +378,11 @@ fn what_one_family_writes_all_of_them_read() {
             if chosen {
                 assert!(written.contains(&record.timestamp), "{reader} reads {record:?}");
                 let index = usize::try_from(record.offset).unwrap();
-                record.timestamp = wanted[&record.topic][index].timestamp;
+                record.timestamp = expected_records[&record.topic][index].timestamp;
             }
             by_topic.entry(record.topic.clone()).or_default().push(record);
         }
-        for (topic, records) in &wanted {
+        for (topic, records) in &expected_records {
             assert_eq!(&by_topic[topic], records, "{reader} reads {topic}");
         }
     }
@@ -400,7 +400,7 @@ fn administrators_of_each_family_find_what_they_know() {
     });
 }
 
-/// Each with its own batches in flight, which it sends again after the crash.
+/// Each producer has batches in flight during a kill, and resends them afterwards.
 #[test]
 fn idempotent_producers_lose_and_repeat_nothing_over_kills() {
     const RECORDS: usize = 15_000;
@@ -409,20 +409,21 @@ fn idempotent_producers_lose_and_repeat_nothing_over_kills() {
     let families = ["java", "confluent", "franz-go"];
     let topics = families.map(|family| (format!("stream-{family}"), &[][..]));
     create(&broker, &topics);
-    // Each is killed upon in its middle, and those that began before are still at it, or wait with their last record.
+    // Kill the broker in the middle of each writer's run. Earlier writers are still writing, or are holding back their last
+    // record.
     let mut writers = families.map(|family| {
         let mut writer = Process::start_held(streaming(family, &broker.bootstrap(), RECORDS)).unwrap();
         eventually("enough acknowledged records", PATIENCE, || {
             (writer.lines().len() >= KILLED_AT).then_some(())
         });
-        assert!(writer.ended().is_none(), "{family} is in the middle");
+        assert!(writer.ended().is_none(), "{family} must still be running");
         broker.kill();
         broker.restart().unwrap();
         writer
     });
     for (family, writer) in families.iter().zip(&mut writers) {
         writer.release();
-        let status = eventually("the end of the writer", PATIENCE, || writer.ended());
+        let status = eventually("the writer to exit", PATIENCE, || writer.ended());
         assert!(status.success(), "{family}: {:?}", writer.lines().last());
         let mut franz = Command::new(paths::cache().join("clients/franz"));
         franz.args([&broker.bootstrap(), &format!("stream-{family}"), "read"]);
@@ -431,12 +432,12 @@ fn idempotent_producers_lose_and_repeat_nothing_over_kills() {
         assert_eq!(stored.lines().collect::<Vec<_>>(), expected, "{family}: once, and in order");
         let acknowledged: BTreeSet<_> =
             writer.lines().into_iter().filter(|line| line.starts_with("0 ")).collect();
-        assert_eq!(acknowledged, expected.into_iter().collect(), "{family}: what was acknowledged");
+        assert_eq!(acknowledged, expected.into_iter().collect(), "{family}: acknowledged records");
     }
 }
 
-/// A program that writes so many numbered records, the last when its standard input ends, and prints a line for each
-/// acknowledged one.
+/// Returns a command that writes `records` numbered records and prints a line for each acknowledgement. It writes the last record
+/// when its stdin closes.
 fn streaming(family: &str, bootstrap: &str, records: usize) -> Command {
     let (topic, count) = (format!("stream-{family}"), records.to_string());
     if family != "franz-go" {

@@ -22,9 +22,9 @@ fn console_tools_resume_after_a_killed_broker() {
     assert!(described.contains("PartitionCount: 3\tReplicationFactor: 1"), "{described}");
     assert!(described.contains("Partition: 2\tLeader: 1\tReplicas: 1\tIsr: 1"), "{described}");
     tools.produce(0..100);
-    let mut seen = tools.consume(60);
-    seen.extend(tools.consume(40));
-    assert_eq!(seen, (0..100).collect());
+    let mut consumed = tools.consume(60);
+    consumed.extend(tools.consume(40));
+    assert_eq!(consumed, (0..100).collect());
     tools.produce(100..150);
 
     broker.kill();
@@ -42,7 +42,7 @@ fn console_tools_resume_after_a_killed_broker() {
     assert_eq!(tools.run(TOPICS, &["--list"]).trim(), "__consumer_offsets");
 }
 
-/// Kafka's own check of what a client may rely on, and its tools that measure.
+/// Runs Kafka's client compatibility test and its performance tools.
 #[test]
 fn compatibility_and_performance_tools_succeed() {
     let broker = TestBroker::start().unwrap();
@@ -112,7 +112,7 @@ impl Tools {
         self.attempt("org.apache.kafka.tools.ConsoleProducer", &options.concat(), &lines).unwrap();
     }
 
-    /// Reads that many records as the only member of the group; the tool commits behind them when it ends.
+    /// Reads `count` records as the only member of the group. The tool commits their offsets when it exits.
     fn consume(&self, count: usize) -> BTreeSet<u32> {
         let count_text = count.to_string();
         let options = [
@@ -135,7 +135,7 @@ impl Tools {
         records
     }
 
-    /// The group stands at the ends of the partitions, is listed, and can be deleted.
+    /// Checks that the group has no lag, is listed, and can be deleted.
     fn check_group(&self) {
         let described = self.run(GROUPS, &["--describe", "--group", GROUP]);
         let rows = described.lines().filter(|line| line.starts_with(GROUP));

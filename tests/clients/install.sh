@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Installs the clients that the tests run, at the versions of the lock files, into the cache; quick when nothing changed.
-# kcat is a Debian package, the Java client and tools come with the jars that tests/kafka/install.sh fetched before.
+# Installs the test clients into the cache, at the versions in the lock files. It is fast when nothing has changed.
+# kcat is a Debian package. The Java client and tools are in the jars that tests/kafka/install.sh has downloaded.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 target=${XDG_CACHE_HOME:-$HOME/.cache}/milena/clients
 mkdir -p "$target"
 
-# Runs `install_NAME` unless it ran for the same content of the files given.
+# Runs `install_NAME` unless it has already run for the same contents of the given files.
 once() {
   local name=$1 stamp=$target/$1.stamp sum
   shift

@@ -1,4 +1,4 @@
-//! kcat, which has no administration: its topic is created because it produces to it.
+//! Tests kcat. It has no admin commands, so its topic is auto-created on the first produce.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -16,9 +16,9 @@ fn kcat_resumes_after_a_killed_broker() {
     let listed = kcat(&bootstrap, &["-L", "-t", TOPIC], "");
     assert!(listed.contains(r#"topic "kcat" with 3 partitions"#), "{listed}");
     assert!(listed.contains("partition 2, leader 1, replicas: 1, isrs: 1"), "{listed}");
-    let mut seen = consume(&bootstrap, 60);
-    seen.extend(consume(&bootstrap, 40));
-    assert_eq!(seen, (0..100).collect());
+    let mut consumed = consume(&bootstrap, 60);
+    consumed.extend(consume(&bootstrap, 40));
+    assert_eq!(consumed, (0..100).collect());
     produce(&bootstrap, 100..150);
     broker.kill();
     broker.restart().unwrap();
@@ -34,7 +34,7 @@ fn produce(bootstrap: &str, numbers: std::ops::Range<u32>) {
     kcat(bootstrap, &arguments, &lines);
 }
 
-/// Reads that many records as the only member of the group; kcat commits behind them when it ends.
+/// Reads `count` records as the only member of the group. kcat commits their offsets when it exits.
 fn consume(bootstrap: &str, count: usize) -> BTreeSet<u32> {
     let count_text = count.to_string();
     let options = ["-X", "auto.offset.reset=earliest", "-c", &count_text, "-f", "%k %h %s\n", "-q"];

@@ -1,13 +1,15 @@
-//! The clients that people use, each against one broker process, which is killed between two phases.
+//! Tests popular clients, each against one broker process that is killed between two phases.
 //!
-//! Before: create a topic of three partitions (a second time is refused), describe it, produce 100 keyed records with
-//! a header by an idempotent producer, read 60 as a member of a group, commit, leave, come back, read exactly the other
-//! 40, commit, produce 50 more. Then the broker is killed and started again. After: read exactly those 50, find the
-//! committed offsets at the ends of the partitions, list, describe and delete the group, add a partition, delete the
-//! topic. `tests/clients/install.sh` installs the clients; each program ends with a status other than 0 where something
-//! differs.
+//! Phase `before`: create a topic with three partitions (a second attempt is rejected) and describe it. Produce 100 records with
+//! a key and a header using an idempotent producer. Read 60 as a group member, commit and leave. Rejoin, read exactly the other
+//! 40, commit, and produce 50 more. Then the broker is killed and restarted.
+//!
+//! Phase `after`: read exactly those 50 records and check that the committed offsets equal the end offsets. List, describe and
+//! delete the group, add a partition, and delete the topic.
+//!
+//! `tests/clients/install.sh` installs the clients. Each program exits with a non-zero status if a check fails.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::process::Command;
 
@@ -21,7 +23,7 @@ mod kcat;
 mod secured;
 mod transactions;
 
-/// Runs both phases of a program that takes bootstrap address, topic and phase.
+/// Runs both phases of a program whose arguments are the bootstrap address, the topic and the phase.
 fn both_phases(topic: &str, program: impl Fn() -> Command) {
     let mut broker = TestBroker::start().unwrap();
     for phase in ["before", "after"] {

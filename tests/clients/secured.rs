@@ -1,5 +1,5 @@
-//! Five families of clients on listeners with TLS and logins: each writes a record and reads one. A wrong password, certificate, host
-//! name or protocol ends with an error, and writes nothing.
+//! Tests five client families on TLS and SASL listeners. Each writes and reads one record. A wrong password, certificate, host
+//! name or protocol must cause an error and write nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ const TOPIC: &str = "secured";
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 const FAMILIES: [&str; 5] = ["java", "confluent", "kafka-python", "franz-go", "kafkajs"];
 
-/// How a client connects.
+/// The connection settings of a client.
 #[derive(Clone, Copy)]
 struct Way<'a> {
     address: &'a str,
@@ -31,23 +31,23 @@ struct Way<'a> {
 struct Stage {
     folder: TempDir,
     broker: TestBroker,
-    /// TLS, TLS with certificates of clients, a login in plain text, a login over TLS.
+    /// The listeners for TLS, mutual TLS, SASL over plaintext, and SASL over TLS.
     addresses: [String; 4],
 }
 
 impl Stage {
     fn start() -> Self {
-        let folder = TempDir::new().unwrap();
-        let authority = Authority::new("ours").unwrap();
-        let issued = authority.issue("broker", &["localhost"]).unwrap();
-        let keys = issued.key_store(folder.path(), "broker.p12", Format::Pkcs12).unwrap();
-        authority.trust_store(folder.path(), Format::Pem).unwrap();
-        authority.trust_store(folder.path(), Format::Jks).unwrap();
+        let dir = TempDir::new().unwrap();
+        let ca = Authority::new("ours").unwrap();
+        let issued = ca.issue("broker", &["localhost"]).unwrap();
+        let keys = issued.key_store(dir.path(), "broker.p12", Format::Pkcs12).unwrap();
+        ca.trust_store(dir.path(), Format::Pem).unwrap();
+        ca.trust_store(dir.path(), Format::Jks).unwrap();
         for (name, year) in [("client", 2100), ("expired", 2020)] {
-            let client = authority.issue_until(name, &[], year).unwrap();
-            client.key_store(folder.path(), &format!("{name}.p12"), Format::Pkcs12).unwrap();
-            fs::write(folder.path().join(format!("{name}.pem")), client.certificate).unwrap();
-            fs::write(folder.path().join(format!("{name}.key")), client.key).unwrap();
+            let client = ca.issue_until(name, &[], year).unwrap();
+            client.key_store(dir.path(), &format!("{name}.p12"), Format::Pkcs12).unwrap();
+            fs::write(dir.path().join(format!("{name}.pem")), client.certificate).unwrap();
+            fs::write(dir.path().join(format!("{name}.key")), client.key).unwrap();
         }
         let addresses = [(); 4].map(|()| format!("localhost:{}", free_port().unwrap()));
         let names = ["TLS", "CERTIFIED", "LOGIN", "BOTH"];
@@ -69,7 +69,7 @@ impl Stage {
                 ),
                 ("ssl.keystore.location", &keys.to_string_lossy()),
                 ("ssl.keystore.password", PASSWORD),
-                ("ssl.truststore.location", &folder.path().join("authority.pem").to_string_lossy()),
+                ("ssl.truststore.location", &dir.path().join("authority.pem").to_string_lossy()),
                 ("ssl.truststore.type", "PEM"),
                 ("listener.name.certified.ssl.client.auth", "required"),
                 ("sasl.enabled.mechanisms", &MECHANISMS.join(",")),
@@ -82,15 +82,15 @@ impl Stage {
         let passwords: Vec<_> = passwords.collect();
         let bootstrap = broker.bootstrap();
         let arguments = ["--bootstrap-server", &bootstrap, "--alter", "--entity-type", "users"];
-        // The tool takes commas for the ends of passwords.
+        // The tool treats a comma as the end of the password.
         for password in passwords {
             let password = password.replace(", ", "+");
-            let further = ["--entity-name", "alice", "--add-config", &password];
-            java::tool("kafka.admin.ConfigCommand", &[&arguments[..], &further].concat()).unwrap();
+            let extra = ["--entity-name", "alice", "--add-config", &password];
+            java::tool("kafka.admin.ConfigCommand", &[&arguments[..], &extra].concat()).unwrap();
         }
         let create = ["--bootstrap-server", &bootstrap, "--create", "--topic", TOPIC, "--partitions", "1"];
         java::tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
-        Self { folder, broker, addresses }
+        Self { folder: dir, broker, addresses }
     }
 
     fn path(&self, name: &str) -> String {
@@ -103,13 +103,13 @@ impl Stage {
         path
     }
 
-    /// What the client of a family prints.
-    fn run(&self, family: &str, way: Way<'_>) -> anyhow::Result<String> {
+    /// Runs a client of `family` and returns its output.
+    fn run(&self, family: &str, setup: Way<'_>) -> anyhow::Result<String> {
         let mut command = match family {
-            "java" => self.java(way),
-            "franz-go" => self.franz(way),
-            "kafkajs" => self.kafkajs(way),
-            family => self.python(family, way),
+            "java" => self.java(setup),
+            "franz-go" => self.franz(setup),
+            "kafkajs" => self.kafkajs(setup),
+            family => self.python(family, setup),
         };
         if family != "franz-go" {
             command.arg(TOPIC);
@@ -120,9 +120,9 @@ impl Stage {
         java::run(limited, "")
     }
 
-    fn java(&self, way: Way<'_>) -> Command {
-        let mut text = format!("bootstrap.servers={}\n", way.address);
-        let protocol = match (way.has_tls, way.mechanism.is_some()) {
+    fn java(&self, setup: Way<'_>) -> Command {
+        let mut text = format!("bootstrap.servers={}\n", setup.address);
+        let protocol = match (setup.has_tls, setup.mechanism.is_some()) {
             (true, true) => "SASL_SSL",
             (true, false) => "SSL",
             (false, true) => "SASL_PLAINTEXT",
@@ -130,16 +130,16 @@ impl Stage {
         };
         text +=
             &format!("security.protocol={protocol}\nssl.truststore.location={}\n", self.path("trust.Jks"));
-        if let Some(name) = way.certificate {
+        if let Some(name) = setup.certificate {
             text += &format!("ssl.keystore.location={}\n", self.path(&format!("{name}.p12")));
             text += &format!("ssl.keystore.password={PASSWORD}\nssl.keystore.type=PKCS12\n");
         }
-        if let Some(mechanism) = way.mechanism {
+        if let Some(mechanism) = setup.mechanism {
             let module = match mechanism {
                 "PLAIN" => "plain.PlainLoginModule",
                 _ => "scram.ScramLoginModule",
             };
-            let login = format!("username=\"alice\" password=\"{}\";", way.password);
+            let login = format!("username=\"alice\" password=\"{}\";", setup.password);
             text += &format!(
                 "sasl.mechanism={mechanism}\nsasl.jaas.config=org.apache.kafka.common.security.{module} required {login}\n"
             );
@@ -149,25 +149,25 @@ impl Stage {
         command
     }
 
-    fn python(&self, family: &str, way: Way<'_>) -> Command {
-        let protocol = match (way.has_tls, way.mechanism.is_some()) {
+    fn python(&self, family: &str, setup: Way<'_>) -> Command {
+        let protocol = match (setup.has_tls, setup.mechanism.is_some()) {
             (true, true) => "SASL_SSL",
             (true, false) => "SSL",
             (false, true) => "SASL_PLAINTEXT",
             (false, false) => "PLAINTEXT",
         };
-        let mut settings = json!({"bootstrap.servers": way.address, "security.protocol": protocol});
-        if way.has_tls {
+        let mut settings = json!({"bootstrap.servers": setup.address, "security.protocol": protocol});
+        if setup.has_tls {
             settings["ssl.ca.location"] = self.path("authority.pem").into();
         }
-        if let Some(name) = way.certificate {
+        if let Some(name) = setup.certificate {
             settings["ssl.certificate.location"] = self.path(&format!("{name}.pem")).into();
             settings["ssl.key.location"] = self.path(&format!("{name}.key")).into();
         }
-        if let Some(mechanism) = way.mechanism {
+        if let Some(mechanism) = setup.mechanism {
             settings["sasl.mechanism"] = mechanism.into();
             settings["sasl.username"] = "alice".into();
-            settings["sasl.password"] = way.password.into();
+            settings["sasl.password"] = setup.password.into();
         }
         if family == "kafka-python" {
             let names = [
@@ -188,32 +188,32 @@ impl Stage {
         command
     }
 
-    fn franz(&self, way: Way<'_>) -> Command {
+    fn franz(&self, setup: Way<'_>) -> Command {
         let settings = json!({
-            "Authority": way.has_tls.then(|| self.path("authority.pem")),
-            "Certificate": way.certificate.map(|name| self.path(&format!("{name}.pem"))),
-            "Key": way.certificate.map(|name| self.path(&format!("{name}.key"))),
-            "Mechanism": way.mechanism.unwrap_or_default(),
+            "Authority": setup.has_tls.then(|| self.path("authority.pem")),
+            "Certificate": setup.certificate.map(|name| self.path(&format!("{name}.pem"))),
+            "Key": setup.certificate.map(|name| self.path(&format!("{name}.key"))),
+            "Mechanism": setup.mechanism.unwrap_or_default(),
             "User": "alice",
-            "Password": way.password,
+            "Password": setup.password,
         });
         let mut command = Command::new(paths::cache().join("clients/franz"));
-        command.args([way.address, TOPIC, "secured"]).arg(self.file("franz.json", &settings.to_string()));
+        command.args([setup.address, TOPIC, "secured"]).arg(self.file("franz.json", &settings.to_string()));
         command
     }
 
-    fn kafkajs(&self, way: Way<'_>) -> Command {
-        let mut settings = json!({"brokers": [way.address]});
-        if way.has_tls {
+    fn kafkajs(&self, setup: Way<'_>) -> Command {
+        let mut settings = json!({"brokers": [setup.address]});
+        if setup.has_tls {
             settings["ssl"] = json!({"ca": self.path("authority.pem")});
         }
-        if let Some(name) = way.certificate {
+        if let Some(name) = setup.certificate {
             settings["ssl"]["cert"] = self.path(&format!("{name}.pem")).into();
             settings["ssl"]["key"] = self.path(&format!("{name}.key")).into();
         }
-        if let Some(mechanism) = way.mechanism {
+        if let Some(mechanism) = setup.mechanism {
             settings["sasl"] =
-                json!({"mechanism": mechanism.to_lowercase(), "username": "alice", "password": way.password});
+                json!({"mechanism": mechanism.to_lowercase(), "username": "alice", "password": setup.password});
         }
         let script: &Path = &paths::repository().join("tests/clients/node/secured.js");
         let mut command = Command::new("node");
@@ -225,41 +225,41 @@ impl Stage {
 
 #[test]
 fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
-    let mut stage = Stage::start();
-    let [tls, certified, login, both] = &stage.addresses;
+    let mut fixture = Stage::start();
+    let [tls, certified, login, both] = &fixture.addresses;
     let password = PASSWORD;
-    let way = |address, has_tls, mechanism| Way { address, has_tls, certificate: None, mechanism, password };
-    let mut ways =
-        vec![way(tls, true, None), Way { certificate: Some("client"), ..way(certified, true, None) }];
+    let setup = |address, has_tls, mechanism| Way { address, has_tls, certificate: None, mechanism, password };
+    let mut setups =
+        vec![setup(tls, true, None), Way { certificate: Some("client"), ..setup(certified, true, None) }];
     for mechanism in MECHANISMS {
-        ways.push(way(login, false, Some(mechanism)));
+        setups.push(setup(login, false, Some(mechanism)));
     }
-    ways.push(way(both, true, Some("SCRAM-SHA-512")));
+    setups.push(setup(both, true, Some("SCRAM-SHA-512")));
     for family in FAMILIES {
-        for way in &ways {
-            // The tool that sets passwords of SCRAM takes no comma.
+        for setup in &setups {
+            // The tool that sets SCRAM passwords does not accept commas.
             let scram = PASSWORD.replace(", ", "+");
-            let password = if way.mechanism.is_some_and(|name| name != "PLAIN") { &scram } else { PASSWORD };
-            let printed = stage.run(family, Way { password, ..*way });
-            let printed = printed.unwrap_or_else(|error| panic!("{family} {:?}: {error:#}", way.mechanism));
+            let password = if setup.mechanism.is_some_and(|name| name != "PLAIN") { &scram } else { PASSWORD };
+            let printed = fixture.run(family, Way { password, ..*setup });
+            let printed = printed.unwrap_or_else(|error| panic!("{family} {:?}: {error:#}", setup.mechanism));
             assert!(printed.contains("read "), "{family}: {printed}");
         }
     }
-    let (unnamed, plain) = (tls.replace("localhost", "127.0.0.1"), stage.broker.bootstrap());
-    let wrong = |mechanism| Way { password: "wrong", ..way(login, false, Some(mechanism)) };
-    // Words of each family's error. kafka-python tries again until its time is over, and says no more. librdkafka has two texts
-    // for a connection that the broker closes, and both name its state.
-    let refused =
+    let (unnamed, plain) = (tls.replace("localhost", "127.0.0.1"), fixture.broker.bootstrap());
+    let wrong = |mechanism| Way { password: "wrong", ..setup(login, false, Some(mechanism)) };
+    // Expected text in each family's error. kafka-python retries until its timeout and reports only that. librdkafka has two
+    // messages for a connection that the broker closes, and both include the connection state.
+    let auth_errors =
         ["SaslAuthenticationException", "Authentication", "Timeout", "SASL_AUTHENTICATION_FAILED", "SASL"];
     let mistakes = [
-        (wrong("PLAIN"), refused),
-        (wrong("SCRAM-SHA-256"), refused),
+        (wrong("PLAIN"), auth_errors),
+        (wrong("SCRAM-SHA-256"), auth_errors),
         (
-            Way { certificate: Some("expired"), ..way(certified, true, None) },
+            Way { certificate: Some("expired"), ..setup(certified, true, None) },
             ["certificate_expired", "KafkaError", "Timeout", "expired certificate", "certificate expired"],
         ),
         (
-            way(&unnamed, true, None),
+            setup(&unnamed, true, None),
             [
                 "No subject alternative names",
                 "certificate verify failed",
@@ -268,32 +268,32 @@ fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
                 "does not match",
             ],
         ),
-        (way(tls, false, None), ["TimeoutException", "KafkaError", "Timeout", "connection", "connection"]),
+        (setup(tls, false, None), ["TimeoutException", "KafkaError", "Timeout", "connection", "connection"]),
         (
-            way(&plain, true, None),
+            setup(&plain, true, None),
             ["TimeoutException", "in state SSL_HANDSHAKE", "Timeout", "connection", "connection"],
         ),
     ];
-    // Some clients wait 20 seconds, so all mistakes of a family are made at once.
+    // Some clients wait for 20 seconds, so run all failure cases of a family concurrently.
     let mut unexpected = Vec::new();
     for (index, family) in FAMILIES.into_iter().enumerate() {
         std::thread::scope(|scope| {
-            let stage = &stage;
+            let fixture = &fixture;
             for (run, words) in
-                mistakes.map(|(way, words)| (scope.spawn(move || stage.run(family, way)), words[index]))
+                mistakes.map(|(setup, words)| (scope.spawn(move || fixture.run(family, setup)), words[index]))
             {
                 let error = run.join().unwrap().expect_err(family).to_string();
                 if !error.to_lowercase().contains(&words.to_lowercase()) || error.contains("OutOfMemory") {
-                    unexpected.push(format!("{family} does not say {words}: {error}"));
+                    unexpected.push(format!("{family} does not report {words}: {error}"));
                 }
             }
         });
     }
     assert!(unexpected.is_empty(), "{}", unexpected.join("\n"));
     let written =
-        format!("milena_topic_received_records_total{{topic=\"{TOPIC}\"}} {}\n", FAMILIES.len() * ways.len());
-    assert!(stage.broker.metrics().unwrap().contains(&written));
+        format!("milena_topic_received_records_total{{topic=\"{TOPIC}\"}} {}\n", FAMILIES.len() * setups.len());
+    assert!(fixture.broker.metrics().unwrap().contains(&written));
     for line in ["the client speaks plain text", "the client speaks TLS", "expired"] {
-        stage.broker.process().line_with(line, std::time::Duration::from_secs(60));
+        fixture.broker.process().line_with(line, std::time::Duration::from_secs(60));
     }
 }

@@ -1,8 +1,9 @@
-//! Transactions of five families of clients: Java and franz-go speak version 2 of the protocol, the others the older one.
+//! Tests transactions with five client families. Java and franz-go use version 2 of the transaction protocol, and the others use
+//! version 1.
 //!
-//! Each program aborts a transaction, copies a topic with its group's offsets in others, leaves one open, and takes over from
-//! itself with a second producer of the same id. Then it prints what a `read_committed` consumer gets, and does so for the topics
-//! of all the others.
+//! Each program aborts one transaction, copies a topic in further transactions that include its group's offsets, leaves one
+//! transaction open, and fences itself with a second producer of the same id. It then prints what a `read_committed` consumer
+//! reads from its own topic and from the topics of all other families.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -20,11 +21,11 @@ const SOURCE: &str = "source";
 const RECORDS: usize = 10;
 const FAMILIES: [&str; 5] = ["java", "franz-go", "librdkafka", "kafkajs", "kafka-python"];
 
-/// The program of a family: copies `source` into the first topic, and reads all of them.
+/// Returns the command for a family's program, which copies `source` into the first topic and then reads all `topics`.
 fn program(family: &str, bootstrap: &str, source: &str, topics: &[&str]) -> Command {
     let mut program = Command::new("timeout");
     program.arg("120");
-    let mut of_python = |script| {
+    let mut use_python = |script| {
         let python = python(script);
         program.arg(python.get_program()).args(python.get_args()).args([bootstrap, source]);
     };
@@ -33,8 +34,8 @@ fn program(family: &str, bootstrap: &str, source: &str, topics: &[&str]) -> Comm
             let java = java::java_with(&paths::cache().join("clients/java"));
             program.arg(java.get_program()).args(java.get_args()).args(["Transactions", bootstrap, source]);
         }
-        "librdkafka" => of_python("confluent_transactions.py"),
-        "kafka-python" => of_python("kafka_python_transactions.py"),
+        "librdkafka" => use_python("confluent_transactions.py"),
+        "kafka-python" => use_python("kafka_python_transactions.py"),
         "kafkajs" => {
             program.env("NODE_PATH", paths::cache().join("clients/node/node_modules"));
             let script = paths::repository().join("tests/clients/node/transactions.js");
@@ -48,7 +49,7 @@ fn program(family: &str, bootstrap: &str, source: &str, topics: &[&str]) -> Comm
     program
 }
 
-/// A broker whose source has ten records, and empty `topics`.
+/// Starts a broker with ten records in the source topic, and creates the empty `topics`.
 async fn start(topics: &[&str]) -> (TestBroker, Arc<Admin>) {
     let broker = TestBroker::start().unwrap();
     let admin = Arc::new(Admin::new([broker.bootstrap()], Options::default()));
@@ -73,7 +74,7 @@ async fn start(topics: &[&str]) -> (TestBroker, Arc<Admin>) {
     (broker, admin)
 }
 
-/// What the programs of all families print, which run at the same time.
+/// Runs the programs of all families concurrently and returns the output lines of each.
 fn print_all(
     bootstrap: &str,
     source: &str,
@@ -81,7 +82,7 @@ fn print_all(
 ) -> Vec<Vec<String>> {
     let run = |family| {
         let printed = java::run(program(family, bootstrap, source, &topics(family)), "").unwrap();
-        // librdkafka logs what the coordinator says to the producer that is fenced.
+        // Skip librdkafka's log lines about the fenced producer.
         printed.lines().filter(|line| !line.starts_with('%')).map(str::to_owned).collect()
     };
     let run = &run;
@@ -110,15 +111,15 @@ async fn every_family_copies_exactly_once_and_reads_what_the_others_committed() 
     }
 }
 
-/// The copier of Kafka's own system tests, which aborts at random and starts again from the group's offsets.
+/// Runs the copier from Kafka's system tests, which aborts at random and resumes from the group's offsets.
 #[tokio::test(flavor = "multi_thread")]
 async fn message_copier_of_apache_kafka_copies_exactly_once() {
     let (broker, _) = start(&["copies"]).await;
     let bootstrap = broker.bootstrap();
     let arguments = ["--broker-list", &bootstrap, "--input-topic", SOURCE, "--input-partition", "0"];
-    let further = ["--output-topic", "copies", "--transactional-id", "copier", "--consumer-group", "copiers"];
+    let extra = ["--output-topic", "copies", "--transactional-id", "copier", "--consumer-group", "copiers"];
     let flags = ["--transaction-size", "3", "--enable-random-aborts", "--use-group-metadata"];
-    let all = [&arguments[..], &further, &flags].concat();
+    let all = [&arguments[..], &extra, &flags].concat();
     java::tool("org.apache.kafka.tools.TransactionalMessageCopier", &all).unwrap();
     let admin = Arc::new(Admin::new([bootstrap.clone()], Options::default()));
     let producer = Producer::new(admin, ProducerOptions::default());

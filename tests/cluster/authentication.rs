@@ -1,4 +1,4 @@
-//! Nodes that log in at each other, and let only those do the work of a cluster that may.
+//! Tests SASL authentication between nodes. Only authorized principals may perform cluster operations.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,10 +25,10 @@ const TOPIC: &str = "replicated";
 const USER: &str = "node";
 const PASSWORD: &str = "secret";
 
-/// A cluster whose clients come in without a name, and whose nodes have one.
+/// A cluster whose clients are anonymous and whose nodes authenticate with each other.
 struct Closed {
     cluster: TestCluster,
-    /// Where the brokers listen to each other.
+    /// The addresses of the inter-broker listeners.
     addresses: Vec<String>,
     mechanism: Mechanism,
 }
@@ -89,7 +89,7 @@ impl Closed {
         self.cluster.launch_all().unwrap();
     }
 
-    /// A client with the login of a node.
+    /// Returns an admin client that authenticates with the credentials of a node.
     fn admin(&self) -> Admin {
         let (user, password) = (USER.to_owned(), PASSWORD.to_owned());
         let login = Some(Login::new(self.mechanism, user, password));
@@ -97,7 +97,7 @@ impl Closed {
         Admin::new(self.addresses.clone(), Options { security, ..Options::default() })
     }
 
-    /// Only a node may create a topic, and every replica gets the records.
+    /// Checks that only the node principal may create a topic, and that records reach every replica.
     async fn check(&mut self, replicas: i16) {
         tokio::task::block_in_place(|| self.cluster.await_all());
         let broker = self.cluster.nodes().last().unwrap();
@@ -120,12 +120,13 @@ impl Closed {
         self.check_coordinators().await;
     }
 
-    /// A client that may create no topic gets the first coordinators. At most one of the brokers that it asks is the active controller.
+    /// Checks that a client without permission to create topics can trigger creation of the coordinators' internal topics. At
+    /// most one of the brokers that it contacts is the active controller.
     async fn check_coordinators(&self) {
         const DESCRIBE: i8 = 8;
-        // The types of a key, and of its resource.
+        // Pairs of coordinator key type and ACL resource type.
         let kinds = [(0, 3), (1, 5)];
-        let rule = |(_, resource)| AccessRule {
+        let acl = |(_, resource)| AccessRule {
             principal: "User:ANONYMOUS".into(),
             resource,
             pattern: 3,
@@ -134,8 +135,8 @@ impl Closed {
             operation: DESCRIBE,
             permission: 3,
         };
-        let made = self.admin().create_access_rules(&kinds.map(rule)).await.unwrap();
-        assert!(made.iter().all(Result::is_ok), "{made:?}");
+        let created = self.admin().create_access_rules(&kinds.map(acl)).await.unwrap();
+        assert!(created.iter().all(Result::is_ok), "{created:?}");
         for (broker, (key_type, _)) in self.cluster.nodes().iter().rev().zip(kinds) {
             let request = FindCoordinatorRequest {
                 key_type,
@@ -149,7 +150,7 @@ impl Closed {
     }
 }
 
-/// What a node logs in by, and accepts.
+/// Returns the JAAS entry with the credentials that a node uses and accepts.
 fn entry(mechanism: Mechanism, password: &str) -> String {
     let users = match mechanism {
         Mechanism::Plain => format!(" user_{USER}=\"{PASSWORD}\""),
@@ -161,29 +162,29 @@ fn entry(mechanism: Mechanism, password: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_log_in_from_the_first_start() {
-    let mut closed = Closed::prepare(&[(Role::Combined, Flavor::Milena); 3], Mechanism::Scram(Hash::Sha512));
-    closed.launch(&[PASSWORD; 3]);
-    closed.check(3).await;
+    let mut fixture = Closed::prepare(&[(Role::Combined, Flavor::Milena); 3], Mechanism::Scram(Hash::Sha512));
+    fixture.launch(&[PASSWORD; 3]);
+    fixture.check(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_log_in_at_those_of_apache_kafka() {
     for [controller, broker] in [[Flavor::Kafka, Flavor::Milena], [Flavor::Milena, Flavor::Kafka]] {
         let nodes = [(Role::Controller, controller), (Role::Broker, broker), (Role::Broker, Flavor::Milena)];
-        let mut closed = Closed::prepare(&nodes, Mechanism::Plain);
-        closed.launch(&[PASSWORD; 3]);
-        closed.check(2).await;
+        let mut fixture = Closed::prepare(&nodes, Mechanism::Plain);
+        fixture.launch(&[PASSWORD; 3]);
+        fixture.check(2).await;
     }
 }
 
-/// A broker asks the controller for a token, and the other broker lets its client in.
+/// One broker forwards the token creation to the controller, and the other broker also accepts the token.
 #[tokio::test(flavor = "multi_thread")]
 async fn delegation_tokens_are_those_of_the_whole_cluster() {
     for [controller, broker] in
         [[Flavor::Milena; 2], [Flavor::Kafka, Flavor::Milena], [Flavor::Milena, Flavor::Kafka]]
     {
         let nodes = [(Role::Controller, controller), (Role::Broker, broker), (Role::Broker, Flavor::Milena)];
-        let mut closed = Closed::prepare(&nodes, Mechanism::Plain);
+        let mut fixture = Closed::prepare(&nodes, Mechanism::Plain);
         let scram = format!("{} required;", Mechanism::Scram(Hash::Sha256).login_module());
         for id in 1..=3 {
             let settings = [
@@ -192,17 +193,17 @@ async fn delegation_tokens_are_those_of_the_whole_cluster() {
                 ("listener.name.controller.scram-sha-256.sasl.jaas.config", &*scram),
                 ("delegation.token.secret.key", "open sesame"),
             ];
-            closed.cluster.configure(id, &settings).unwrap();
+            fixture.cluster.configure(id, &settings).unwrap();
         }
-        closed.launch(&[PASSWORD; 3]);
-        tokio::task::block_in_place(|| closed.cluster.await_all());
-        let dial = async |at: usize, login: Login| {
+        fixture.launch(&[PASSWORD; 3]);
+        tokio::task::block_in_place(|| fixture.cluster.await_all());
+        let connect = async |at: usize, login: Login| {
             let security = Security { login: Some(login), ..Security::default() };
-            Connection::dial(&closed.addresses[at], Options { security, ..Options::default() }).await
+            Connection::dial(&fixture.addresses[at], Options { security, ..Options::default() }).await
         };
         let node = || Login::new(Mechanism::Plain, USER.to_owned(), PASSWORD.to_owned());
         let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };
-        let token = dial(0, node()).await.unwrap().send(&request).await.unwrap();
+        let token = connect(0, node()).await.unwrap().send(&request).await.unwrap();
         assert_eq!((token.error_code, &*token.principal_name), (0, USER), "{controller:?} {broker:?}");
         let by_token = || {
             let password = BASE64_STANDARD.encode(&token.hmac);
@@ -214,15 +215,15 @@ async fn delegation_tokens_are_those_of_the_whole_cluster() {
         let runtime = tokio::runtime::Handle::current();
         for at in [0, 1] {
             let connection = tokio::task::block_in_place(|| {
-                eventually("a login by the token", PATIENCE, || runtime.block_on(dial(at, by_token())).ok())
+                eventually("authentication with the token", PATIENCE, || runtime.block_on(connect(at, by_token())).ok())
             });
-            let refused = connection.send(&request).await.unwrap().error_code;
-            assert_eq!(refused, ErrorCode::DelegationTokenRequestNotAllowed.code());
+            let error_code = connection.send(&request).await.unwrap().error_code;
+            assert_eq!(error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
         }
         let expire = ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms: -1 };
-        assert_eq!(dial(1, node()).await.unwrap().send(&expire).await.unwrap().error_code, 0);
+        assert_eq!(connect(1, node()).await.unwrap().send(&expire).await.unwrap().error_code, 0);
         tokio::task::block_in_place(|| {
-            eventually("no login", PATIENCE, || runtime.block_on(dial(0, by_token())).err())
+            eventually("an authentication failure", PATIENCE, || runtime.block_on(connect(0, by_token())).err())
         });
     }
 }
@@ -231,24 +232,24 @@ async fn delegation_tokens_are_those_of_the_whole_cluster() {
 fn a_node_with_a_wrong_password_stays_outside() {
     let nodes =
         [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena), (Role::Broker, Flavor::Milena)];
-    let mut closed = Closed::prepare(&nodes, Mechanism::Plain);
-    closed.launch(&[PASSWORD, PASSWORD, "wrong"]);
-    closed.cluster.await_brokers(2, &[2]);
+    let mut fixture = Closed::prepare(&nodes, Mechanism::Plain);
+    fixture.launch(&[PASSWORD, PASSWORD, "wrong"]);
+    fixture.cluster.await_brokers(2, &[2]);
     eventually("the reason in its log", PATIENCE, || {
-        let lines = closed.cluster.node(3).lines();
+        let lines = fixture.cluster.node(3).lines();
         lines.iter().any(|line| line.contains("Authentication failed")).then_some(())
     });
-    assert!(!closed.cluster.node(2).brokers().unwrap().contains(&3));
+    assert!(!fixture.cluster.node(2).brokers().unwrap().contains(&3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_may_stand_in_a_file_of_java() {
-    let mut closed = Closed::prepare(&[(Role::Combined, Flavor::Milena)], Mechanism::Plain);
-    let file = closed.cluster.node(1).folder().join("jaas.conf");
+    let mut fixture = Closed::prepare(&[(Role::Combined, Flavor::Milena)], Mechanism::Plain);
+    let file = fixture.cluster.node(1).folder().join("jaas.conf");
     let text =
         format!("// Of both listeners.\nKafkaServer {{\n  {}\n}};\n", entry(Mechanism::Plain, PASSWORD));
     fs::write(&file, text).unwrap();
     let options = format!("-Xmx1g -Djava.security.auth.login.config={}", file.display());
-    closed.cluster.launch_with(1, &[("KAFKA_OPTS", &options)]).unwrap();
-    closed.check(1).await;
+    fixture.cluster.launch_with(1, &[("KAFKA_OPTS", &options)]).unwrap();
+    fixture.check(1).await;
 }

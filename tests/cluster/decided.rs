@@ -1,4 +1,4 @@
-//! Transactions that are decided while a partition of theirs has no leader: the next coordinator ends them.
+//! Tests transactions that are decided while one of their partitions has no leader. The next coordinator must complete them.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::FindCoordinatorRequest;
@@ -13,7 +13,7 @@ use crate::PATIENCE;
 const TOPIC: &str = "transfers";
 const ID: &str = "transfer";
 const TIMEOUT_MS: i32 = 60_000;
-/// The broker with the coordinator, and the one with the partition.
+/// The broker that hosts the coordinator, and the broker that leads the partition.
 const COORDINATOR: i32 = 2;
 const LEADER: i32 = 3;
 const SETTINGS: [(&str, &str); 3] = [
@@ -63,7 +63,7 @@ fn produce(cluster: &TestCluster, producer: Producer) {
     });
 }
 
-/// A transaction with one record.
+/// Starts the cluster and begins a transaction with one record.
 fn begin(cluster: &mut TestCluster) -> Producer {
     cluster.launch(1).unwrap();
     cluster.restart(COORDINATOR).unwrap();
@@ -91,7 +91,7 @@ fn await_commit(cluster: &TestCluster) {
     });
 }
 
-/// Apache Kafka leaves such a transaction open for minutes when its brokers come back, on its own directories too.
+/// After its brokers restart, Apache Kafka leaves such a transaction open for minutes, even with its own data directories.
 #[test]
 fn decisions_of_apache_kafka_are_carried_out() {
     let mut cluster = prepare(Flavor::Kafka);
@@ -108,7 +108,7 @@ fn decisions_of_apache_kafka_are_carried_out() {
     produce(&cluster, next);
 }
 
-/// With many coordinators to start, the first ones run long before the broker has acted on the whole change of leaders.
+/// With many coordinators, the first ones start long before the broker has applied all leader changes.
 #[test]
 fn decision_outlives_a_broker_with_many_coordinators() {
     let mut cluster = prepare(Flavor::Milena);
@@ -124,13 +124,13 @@ fn decision_outlives_a_broker_with_many_coordinators() {
     await_commit(&cluster);
 }
 
-/// While no controller can give the partition of the coordinator to another broker, it stays where its disk is full.
+/// While the controller is paused, the coordinator's partition cannot move, so it stays on the broker with the full disk.
 #[test]
 fn transaction_ends_once_the_coordinator_has_room() {
     let mut cluster = prepare(Flavor::Milena);
-    let folder = cluster.node(COORDINATOR).folder().join("data");
-    std::fs::create_dir(&folder).unwrap();
-    let disk = SmallDisk::mount(&folder, 64 << 20);
+    let dir = cluster.node(COORDINATOR).folder().join("data");
+    std::fs::create_dir(&dir).unwrap();
+    let disk = SmallDisk::mount(&dir, 64 << 20);
     let producer = begin(&mut cluster);
     let signal = |id, name| cluster.node(id).process().unwrap().signal(name);
     signal(LEADER, "STOP");
@@ -141,14 +141,14 @@ fn transaction_ends_once_the_coordinator_has_room() {
         let another = cluster.node(COORDINATOR).ask(4, &transactional::init("another", TIMEOUT_MS)).unwrap();
         (another.error_code != 0).then_some(())
     });
-    let refused = || {
+    let rejections = || {
         let lines = cluster.node(COORDINATOR).lines();
         lines.iter().filter(|line| line.contains("log refused records of a coordinator")).count()
     };
-    let before = refused();
+    let before = rejections();
     signal(LEADER, "CONT");
     await_commit(&cluster);
-    eventually("a refused end of the transaction", PATIENCE, || (refused() > before).then_some(()));
+    eventually("a rejected write of the transaction's completion", PATIENCE, || (rejections() > before).then_some(()));
     disk.free();
     signal(1, "CONT");
     let next = init(&cluster);

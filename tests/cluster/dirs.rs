@@ -1,5 +1,5 @@
-//! Brokers with several log directories: on what Apache Kafka formatted and filled, told by its own tools, and when one
-//! of the directories fails.
+//! Tests brokers with several log directories: directories that Apache Kafka formatted and filled, their description by Kafka's
+//! tools, and the failure of one directory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,12 +30,12 @@ pub(crate) fn create(bootstrap: &str, replication_factor: i16) {
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// Appends a record with `acks=all` at the broker that leads, once one does; yields its offset.
+/// Appends a record with `acks=all`, retrying until a broker leads the partition. Returns the offset.
 pub(crate) fn produce(bootstraps: &[String], index: i32) -> i64 {
     produce_sized(bootstraps, index, 1)
 }
 
-/// The same with a value of so many bytes.
+/// Like `produce`, with a value of `value_bytes` bytes.
 pub(crate) fn produce_sized(bootstraps: &[String], index: i32, value_bytes: usize) -> i64 {
     let value = vec![b'x'; value_bytes];
     let mut builder = BatchBuilder::default();
@@ -52,44 +52,44 @@ pub(crate) fn produce_sized(bootstraps: &[String], index: i32, value_bytes: usiz
     eventually(&format!("a leader of partition {index}"), PATIENCE, || {
         bootstraps.iter().find_map(|bootstrap| {
             let response = frame::exchange(&mut frame::connect(bootstrap).ok()?, 9, &request).ok()?;
-            let answer = &response.responses[0].partition_responses[0];
-            (answer.error_code == 0).then_some(answer.base_offset)
+            let partition = &response.responses[0].partition_responses[0];
+            (partition.error_code == 0).then_some(partition.base_offset)
         })
     })
 }
 
-/// What Kafka's LogDirsCommand says: error and partitions of each directory of each broker.
+/// Runs Kafka's LogDirsCommand. Returns the error and the partitions of each log directory of each broker.
 fn described(bootstrap: &str) -> BTreeMap<(i64, String), (Option<String>, Vec<String>)> {
     let arguments = ["--bootstrap-server", bootstrap, "--describe", "--topic-list", TOPIC];
     let printed = java::tool("org.apache.kafka.tools.LogDirsCommand", &arguments).unwrap();
     let json = printed.lines().find(|line| line.starts_with('{')).expect("a line of JSON");
-    let told: Value = serde_json::from_str(json).unwrap();
+    let output: Value = serde_json::from_str(json).unwrap();
     let mut found = BTreeMap::new();
-    for broker in told["brokers"].as_array().unwrap() {
+    for broker in output["brokers"].as_array().unwrap() {
         for dir in broker["logDirs"].as_array().unwrap() {
             let partitions = dir["partitions"].as_array().unwrap();
             let names = partitions.iter().map(|it| it["partition"].as_str().unwrap().to_owned()).collect();
-            let folder = Path::new(dir["logDir"].as_str().unwrap()).file_name().unwrap();
-            let key = (broker["broker"].as_i64().unwrap(), folder.to_string_lossy().into_owned());
+            let dir_name = Path::new(dir["logDir"].as_str().unwrap()).file_name().unwrap();
+            let key = (broker["broker"].as_i64().unwrap(), dir_name.to_string_lossy().into_owned());
             found.insert(key, (dir["error"].as_str().map(str::to_owned), names));
         }
     }
     found
 }
 
-/// A file system in a file. It takes root, or sudo without a password.
+/// A file system on a loop device that can be made to fail. Requires root or passwordless sudo.
 pub(crate) struct FailingDisk<'a>(&'a Path);
 
 impl<'a> FailingDisk<'a> {
-    pub(crate) fn mount(image: &Path, folder: &'a Path) -> Self {
-        std::fs::create_dir_all(folder).unwrap();
+    pub(crate) fn mount(image: &Path, dir: &'a Path) -> Self {
+        std::fs::create_dir_all(dir).unwrap();
         let script = "truncate -s $2 $0 && mkfs.ext4 -q $0 && mount -o loop $0 $1 && chmod 777 $1";
-        let status = privileged("sh").args(["-c", script]).args([image, folder]).arg(DISK_BYTES).status();
-        assert!(status.unwrap().success(), "mounting a file system takes root, or sudo without a password");
-        Self(folder)
+        let status = privileged("sh").args(["-c", script]).args([image, dir]).arg(DISK_BYTES).status();
+        assert!(status.unwrap().success(), "mounting a file system requires root or passwordless sudo");
+        Self(dir)
     }
 
-    /// From now on every operation is an error of the disk (EXT4_IOC_SHUTDOWN).
+    /// Makes all further operations fail with an I/O error (EXT4_IOC_SHUTDOWN).
     pub(crate) fn fail(&self) {
         let script = "import fcntl,os,struct,sys\n\
                       fcntl.ioctl(os.open(sys.argv[1],os.O_RDONLY),0x8004587d,struct.pack('I',2))";
@@ -97,7 +97,7 @@ impl<'a> FailingDisk<'a> {
         assert!(status.success());
     }
 
-    /// Puts what the disk holds on another one: the file system stays as it is while any namespace has it.
+    /// Mounts a copy of the disk image. The original file system stays failed as long as any mount namespace holds it.
     fn repair(&self, image: &Path) {
         let script = "umount -l $1 && cp $0 $0.repaired && mount -o loop $0.repaired $1";
         assert!(privileged("sh").args(["-c", script]).args([image, self.0]).status().unwrap().success());
@@ -116,13 +116,13 @@ fn privileged(program: &str) -> Command {
     command
 }
 
-/// The directories of `broker` with the number of partitions in each.
+/// Returns the log directories of `broker` and the number of partitions in each.
 fn counts(bootstrap: &str, broker: i64) -> Vec<(String, usize)> {
     let described = described(bootstrap).into_iter().filter(|((id, _), _)| *id == broker);
     described
-        .map(|((_, folder), (error, names))| {
-            assert_eq!(error, None, "{folder}");
-            (folder, names.len())
+        .map(|((_, dir), (error, names))| {
+            assert_eq!(error, None, "{dir}");
+            (dir, names.len())
         })
         .collect()
 }
@@ -132,7 +132,7 @@ fn several_directories_go_both_ways_between_kafka_and_us() {
     let dirs = ("log.dirs", "{directory}/data,{directory}/b,{directory}/c");
     let mut broker = TestBroker::start_with(Flavor::Kafka, &[dirs]).unwrap();
     create(&broker.bootstrap(), 1);
-    let even = [("b", 2), ("c", 2), ("data", 2)].map(|(folder, count)| (folder.to_owned(), count));
+    let even = [("b", 2), ("c", 2), ("data", 2)].map(|(dir, count)| (dir.to_owned(), count));
     for (round, flavor) in (1..).zip([Flavor::Kafka, Flavor::Milena, Flavor::Milena, Flavor::Kafka]) {
         if round > 1 {
             broker.stop();
@@ -150,9 +150,9 @@ fn a_failed_directory_costs_its_replicas_until_it_is_repaired() {
     let nodes = [(Role::Combined, Flavor::Milena); 3];
     let settings = [("log.dirs", "{directory}/data,{directory}/b"), ("min.insync.replicas", "2")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    let folder = cluster.node(1).folder().join("b");
+    let dir = cluster.node(1).folder().join("b");
     let image = cluster.node(1).folder().join("image");
-    let disk = FailingDisk::mount(&image, &folder);
+    let disk = FailingDisk::mount(&image, &dir);
     cluster.launch_all().unwrap();
     cluster.await_all();
     create(&cluster.node(1).bootstrap(), 3);
@@ -163,7 +163,7 @@ fn a_failed_directory_costs_its_replicas_until_it_is_repaired() {
     assert_eq!(lost.len(), 3, "{before:?}");
 
     disk.fail();
-    // No answer waits until the replica counts as lagging, nor is a record sent again that is there.
+    // Responses must not wait for the replica lag timeout, and a stored record must not be sent again.
     (0..PARTITIONS).for_each(|index| assert_eq!(produce(&bootstraps, index), 1));
     await_isr(&cluster, &lost, &[2, 3]);
     let page = cluster.node(1).page("/metrics").unwrap().1;
@@ -182,17 +182,17 @@ fn a_failed_directory_costs_its_replicas_until_it_is_repaired() {
     drop(disk);
 }
 
-/// Waits until the ISR of the partitions `named` is that, and that of the others is all three.
+/// Waits until the `named` partitions have the ISR `expected` and all others have all three brokers.
 pub(crate) fn await_isr(cluster: &TestCluster, named: &[String], expected: &[i32]) {
     eventually(&format!("an ISR of {expected:?} in {named:?}"), PATIENCE, || {
-        let answer = cluster.node(2).metadata(&[TOPIC]).ok()?;
-        let topic = answer.topics.iter().find(|topic| topic.error_code == ErrorCode::None.code())?;
-        let is_so = topic.partitions.iter().all(|partition| {
+        let response = cluster.node(2).metadata(&[TOPIC]).ok()?;
+        let topic = response.topics.iter().find(|topic| topic.error_code == ErrorCode::None.code())?;
+        let is_expected = topic.partitions.iter().all(|partition| {
             let mut isr = partition.isr_nodes.clone();
             isr.sort_unstable();
             let is_named = named.contains(&format!("{TOPIC}-{}", partition.partition_index));
             isr == if is_named { expected } else { &[1, 2, 3] } && isr.contains(&partition.leader_id)
         });
-        (topic.partitions.len() == PARTITIONS as usize && is_so).then_some(())
+        (topic.partitions.len() == PARTITIONS as usize && is_expected).then_some(())
     });
 }

@@ -1,4 +1,5 @@
-//! A directory fails while producers write: its replicas hand over, the others serve, and every acknowledged record stays.
+//! A log directory fails during writes. Its replicas give up leadership, the other replicas keep serving, and no acknowledged
+//! record is lost.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,7 +10,7 @@ use milena_tests::{Flavor, Role, TestCluster, eventually};
 use crate::PATIENCE;
 use crate::dirs::{FailingDisk, PARTITIONS, TOPIC, await_isr, create};
 
-/// Records that every partition takes before the disk fails, and again afterwards.
+/// Number of records per partition before the disk fails, and again afterwards.
 const ROUNDS: usize = 10;
 
 #[test]
@@ -17,14 +18,14 @@ fn records_written_while_a_directory_fails_stay_readable() {
     let nodes = [(Role::Combined, Flavor::Milena); 3];
     let settings = [("log.dirs", "{directory}/data,{directory}/b"), ("min.insync.replicas", "2")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    let folder = cluster.node(1).folder().join("b");
-    let disk = FailingDisk::mount(&cluster.node(1).folder().join("image"), &folder);
+    let dir = cluster.node(1).folder().join("b");
+    let disk = FailingDisk::mount(&cluster.node(1).folder().join("image"), &dir);
     cluster.launch_all().unwrap();
     cluster.await_all();
     create(&cluster.node(1).bootstrap(), 3);
     await_isr(&cluster, &[], &[]);
     let names = (0..PARTITIONS).map(|index| format!("{TOPIC}-{index}"));
-    let lost: Vec<_> = names.filter(|name| folder.join(name).exists()).collect();
+    let lost: Vec<_> = names.filter(|name| dir.join(name).exists()).collect();
     assert!(!lost.is_empty() && lost.len() < PARTITIONS as usize, "{lost:?}");
 
     let (rounds, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));

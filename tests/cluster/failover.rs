@@ -1,4 +1,4 @@
-//! Nodes come and go: the others notice, and take over what it led.
+//! Nodes stop and restart. The other nodes must detect this and take over the leaderships.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,29 +10,29 @@ use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame};
 use crate::PATIENCE;
 use crate::requests::create;
 
-/// Nobody is missed for its silence: that a process is gone must be found out.
+/// Sessions never expire, so the cluster must detect a dead process in another way.
 const ENDLESS_SESSIONS: &[(&str, &str)] = &[("broker.session.timeout.ms", "600000")];
 
-/// Leaders and in-sync replicas of a topic, as the broker `at` tells them.
+/// Returns the leader and ISR of each partition of a topic, as reported by broker `at`.
 fn led(cluster: &TestCluster, at: i32, topic: &str) -> BTreeMap<i32, (i32, Vec<i32>)> {
     let metadata = cluster.node(at).metadata(&[topic]).unwrap();
     let partitions = metadata.topics.into_iter().flat_map(|topic| topic.partitions);
     partitions.map(|one| (one.partition_index, (one.leader_id, one.isr_nodes))).collect()
 }
 
-/// Waits until every replica of the topic of [`led`] is in sync, as the broker `at` knows it.
+/// Waits until broker `at` reports that all replicas of the topic `led` are in sync.
 fn await_in_sync(cluster: &TestCluster, at: i32) {
     eventually("all replicas in sync", PATIENCE, || {
         let led = led(cluster, at, "led");
-        let is_whole = led.values().all(|(leader, isr)| *leader > 0 && isr.len() == 3);
-        (led.len() == 9 && is_whole).then_some(())
+        let is_in_sync = led.values().all(|(leader, isr)| *leader > 0 && isr.len() == 3);
+        (led.len() == 9 && is_in_sync).then_some(())
     });
 }
 
 fn await_gone(cluster: &TestCluster, at: i32, gone: i32) {
-    eventually(&format!("broker {at} to miss broker {gone}"), PATIENCE, || {
-        let known = cluster.node(at).brokers().ok()?;
-        (!known.contains(&gone)).then_some(())
+    eventually(&format!("broker {at} to stop listing broker {gone}"), PATIENCE, || {
+        let brokers = cluster.node(at).brokers().ok()?;
+        (!brokers.contains(&gone)).then_some(())
     });
 }
 
@@ -76,16 +76,16 @@ fn whoever_answers_names_brokers_while_all_stop() {
         cluster.nodes().iter().map(|node| frame::connect(&node.bootstrap()).unwrap()).collect();
     let stop = |node: &Node| node.process().unwrap().signal("TERM");
     cluster.nodes().iter().for_each(stop);
-    let mut answers = 0;
+    let mut responses = 0;
     while !streams.is_empty() {
         streams.retain_mut(|stream| {
-            let Ok(answer) = frame::exchange(stream, 12, &MetadataRequest::default()) else { return false };
-            answers += 1;
-            assert!(!answer.brokers.is_empty(), "answer {answers}: clients would forget whom to ask");
+            let Ok(response) = frame::exchange(stream, 12, &MetadataRequest::default()) else { return false };
+            responses += 1;
+            assert!(!response.brokers.is_empty(), "response {responses} has no brokers, so clients would lose all addresses");
             true
         });
     }
-    assert!(answers > 0);
+    assert!(responses > 0);
     cluster.stop_all();
 }
 
@@ -96,8 +96,8 @@ fn a_broker_leaves_without_waiting_for_the_heartbeats_of_others() {
     assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
     await_in_sync(&cluster, 2);
     cluster.node(1).process().unwrap().signal("TERM");
-    // A broker that nobody answers gives up after 30 seconds.
-    eventually("the end of broker 1", Duration::from_secs(25), || cluster.has_ended(1).then_some(()));
+    // Without a response from the controller, a controlled shutdown gives up after 30 seconds.
+    eventually("broker 1 to exit", Duration::from_secs(25), || cluster.has_ended(1).then_some(()));
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_node_that_stops_hands_over_what_it_led_before_it_ends() {
         let other = gone % 3 + 1;
         await_in_sync(&cluster, other);
         cluster.stop(gone);
-        // At once: nobody has to find out that it is gone.
+        // Leadership has already moved, without any failure detection.
         let led = led(&cluster, other, "led");
         assert!(
             led.values().all(|(leader, isr)| *leader > 0 && *leader != gone && !isr.contains(&gone)),
@@ -124,7 +124,7 @@ fn a_node_that_is_killed_is_replaced_and_comes_back() {
     let mut cluster = TestCluster::start(3, ENDLESS_SESSIONS).unwrap();
     assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
     for round in 0..3 {
-        // The active controller is one of them at least once.
+        // Kill the active controller in at least one round.
         let gone = if round == 0 { cluster.controller(&[]) } else { round };
         let others: Vec<i32> = (1..=3).filter(|id| *id != gone).collect();
         await_in_sync(&cluster, others[0]);
@@ -135,7 +135,7 @@ fn a_node_that_is_killed_is_replaced_and_comes_back() {
         assert_ne!(cluster.controller(&[gone]), gone);
         let name = format!("made-without-{gone}-{round}");
         for other in &others {
-            eventually("a topic that others make", PATIENCE, || {
+            eventually("topic creation by the other nodes", PATIENCE, || {
                 let code = create(cluster.node(*other), &name, 1, 2);
                 matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
             });
@@ -175,7 +175,7 @@ fn all_nodes_may_end_and_start_at_once() {
     for id in 1..=3 {
         assert_eq!(led(&cluster, id, "kept").len(), 3);
     }
-    // In order, all at once: the last ones have nobody to hand over to, and no controller to ask.
+    // Shut all nodes down cleanly at once. The last ones have no broker to transfer leadership to, and no controller.
     cluster.stop_all();
     cluster.launch_all().unwrap();
     cluster.await_all();
@@ -223,13 +223,13 @@ fn broker_that_lingers_is_not_ready_leads_nothing_and_still_answers() {
     await_in_sync(&cluster, 3);
     cluster.node(2).process().unwrap().signal("TERM");
     await_gone(&cluster, 1, 2);
-    eventually("a page that says not ready", PATIENCE, || {
+    eventually("/readyz to report not ready", PATIENCE, || {
         (cluster.node(2).page("/readyz").ok()?.0 == 503).then_some(())
     });
-    eventually("others that lead, by its own word", PATIENCE, || {
+    eventually("the broker to report other leaders", PATIENCE, || {
         let led = led(&cluster, 2, "led");
         led.values().all(|(leader, _)| [1, 3].contains(leader)).then_some(())
     });
-    // A second signal ends its patience.
+    // A second signal ends the linger period.
     cluster.stop(2);
 }

@@ -1,4 +1,4 @@
-//! Who leads, and who may: moved by Kafka's own tools, and found again where the ISR was lost.
+//! Tests leaders and eligible leader replicas: moving them with Kafka's tools, and electing a leader after the ISR was lost.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use milena_tests::{Flavor, Node, Role, TestCluster, eventually, java};
 
 use crate::PATIENCE;
 
-/// Leader, replicas, ISR and eligible replicas of a partition; the last two ascending.
+/// The leader, replicas, ISR and eligible leader replicas of a partition. The last two are sorted.
 type Standing = (i32, Vec<i32>, Vec<i32>, Vec<i32>);
 
 fn create(node: &Node, name: &str, assignments: &[&[i32]], min_isr: &str) {
@@ -92,14 +92,14 @@ fn whoever_names_the_next_leader_still_names_the_broker_that_is_gone() {
     cluster.kill(2);
     let named = MetadataRequestTopic { name: Some("t".into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
-    let learnt = eventually("another leader", PATIENCE, || {
-        let answer = cluster.node(1).ask(12, &request).ok()?;
-        (answer.topics[0].partitions[0].leader_id != 2).then_some(answer)
+    let metadata = eventually("another leader", PATIENCE, || {
+        let response = cluster.node(1).ask(12, &request).ok()?;
+        (response.topics[0].partitions[0].leader_id != 2).then_some(response)
     });
-    assert_eq!(learnt.topics[0].partitions[0].leader_id, 1);
-    assert_eq!(learnt.brokers.len(), 3, "{learnt:?}");
-    assert_ne!(learnt.controller_id, 2);
-    eventually("the broker to be forgotten", PATIENCE, || {
+    assert_eq!(metadata.topics[0].partitions[0].leader_id, 1);
+    assert_eq!(metadata.brokers.len(), 3, "{metadata:?}");
+    assert_ne!(metadata.controller_id, 2);
+    eventually("the broker to leave the metadata", PATIENCE, || {
         (cluster.node(1).ask(12, &request).ok()?.brokers.len() == 2).then_some(())
     });
 }
@@ -112,21 +112,21 @@ fn replica_that_stopped_with_everything_leads_when_the_isr_is_gone() {
     cluster.launch_all().unwrap();
     cluster.await_all();
     create(cluster.node(4), "t", &[&[2, 3]], "2");
-    let standing =
+    let state =
         |leader, isr: &[i32], eligible: &[i32]| [(leader, vec![2, 3], isr.to_vec(), eligible.to_vec())];
     cluster.stop(2);
-    await_standings(cluster.node(4), "t", &standing(3, &[3], &[2]));
+    await_standings(cluster.node(4), "t", &state(3, &[3], &[2]));
     cluster.kill(3);
-    await_standings(cluster.node(4), "t", &standing(-1, &[], &[2, 3]));
-    // The machine has run on: all that the process wrote is there.
+    await_standings(cluster.node(4), "t", &state(-1, &[], &[2, 3]));
+    // The machine did not reboot, so all data that the process wrote still exists.
     cluster.restart(3).unwrap();
-    await_standings(cluster.node(4), "t", &standing(3, &[3], &[2]));
+    await_standings(cluster.node(4), "t", &state(3, &[3], &[2]));
     cluster.kill(3);
-    await_standings(cluster.node(4), "t", &standing(-1, &[], &[2, 3]));
-    // Of another machine's run nothing is known.
+    await_standings(cluster.node(4), "t", &state(-1, &[], &[2, 3]));
+    // Without the run marker, the broker must assume that the machine crashed.
     fs::remove_file(cluster.node(3).folder().join("data/.milena_run")).unwrap();
     cluster.restart(3).unwrap();
-    await_standings(cluster.node(4), "t", &standing(-1, &[], &[2]));
+    await_standings(cluster.node(4), "t", &state(-1, &[], &[2]));
     cluster.restart(2).unwrap();
-    await_standings(cluster.node(4), "t", &standing(2, &[2, 3], &[]));
+    await_standings(cluster.node(4), "t", &state(2, &[2, 3], &[]));
 }

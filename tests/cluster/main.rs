@@ -1,6 +1,6 @@
-//! Several processes that are one cluster: how it forms, and what it bears.
+//! Tests clusters of several processes: how they form and which failures they tolerate.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 
@@ -22,5 +22,5 @@ mod storage;
 mod tools;
 mod voters;
 
-/// How long any step may take on a busy machine.
+/// Timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -1,13 +1,13 @@
 //! Real clients in a consumer group and in a share group, while members, leaders and coordinators are killed.
 //!
-//! A member takes `BOOTSTRAP TOPIC join classic|consumer|share`, joins the group of the topic's name, and leaves when its input
-//! ends. It prints:
+//! A member program takes the arguments `BOOTSTRAP TOPIC join classic|consumer|share`. It joins the group that is named after the
+//! topic, and leaves when its stdin closes. It prints:
 //!
 //! | line | when |
 //! |---|---|
-//! | `gets PARTITION MICROSECONDS`, `loses PARTITION MICROSECONDS` | it begins or ends to own a partition |
+//! | `gets PARTITION MICROSECONDS`, `loses PARTITION MICROSECONDS` | it gains or loses a partition |
 //! | `reads PARTITION OFFSET` | a record is delivered |
-//! | `accepted PARTITION OFFSET` | the broker has confirmed that. A record with the value `poison` is released instead. |
+//! | `accepted PARTITION OFFSET` | the broker confirmed the acknowledgement. A record with the value `poison` is released instead. |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 
 use crate::PATIENCE;
 
-/// The topic and the group.
+/// The name of both the topic and the group.
 const NAME: &str = "work";
 const DELIVERIES: usize = 6;
 const SETTINGS: [(&str, &str); 9] = [
@@ -41,7 +41,7 @@ struct Member {
 }
 
 impl Member {
-    /// The two numbers of the lines that begin with `word`.
+    /// Returns the two numbers of each line that begins with `word`.
     fn events(&self, word: &str) -> Vec<(i32, i64)> {
         let event = |line: &String| {
             let (partition, number) = line.strip_prefix(word)?.trim().split_once(' ')?;
@@ -50,7 +50,7 @@ impl Member {
         self.process.lines().iter().filter_map(event).collect()
     }
 
-    /// Each partition that it has owned, with the beginning and the end of that.
+    /// Returns each partition that the member has owned, with the start and end time of the ownership.
     fn tenures(&self) -> Vec<(i32, i64, i64)> {
         let (gains, losses) = (self.events("gets"), self.events("loses"));
         let end = |partition, since| {
@@ -69,7 +69,7 @@ struct Scene {
     admin: Admin,
     partitions: i32,
     members: Vec<Member>,
-    /// Each record, and whether it is poison.
+    /// Maps the partition and offset of each record to whether it is a poison record.
     written: BTreeMap<(i32, i64), bool>,
 }
 
@@ -115,7 +115,7 @@ impl Scene {
         let process = &mut self.members[member].process;
         process.release();
         assert!(
-            eventually("the end of a member", PATIENCE, || process.ended()).success(),
+            eventually("a member to exit", PATIENCE, || process.ended()).success(),
             "{:?}",
             process.lines()
         );
@@ -148,7 +148,7 @@ impl Scene {
         self.members.iter().flat_map(|member| member.events(word)).collect()
     }
 
-    /// Waits until the group has the members that run, each with a partition.
+    /// Waits until the group consists of the running members and each has a partition.
     fn await_members(&mut self) -> GroupDescription {
         eventually("a stable group", PATIENCE, || {
             let mut running = 0;
@@ -162,9 +162,9 @@ impl Scene {
                 running += 1;
             }
             let group = self.runtime.block_on(self.admin.describe_any_group(NAME)).ok()?;
-            let is_whole = group.members.len() == running
+            let is_complete = group.members.len() == running
                 && group.members.iter().all(|member| !member.partitions.is_empty());
-            (group.state == "Stable" && is_whole).then_some(group)
+            (group.state == "Stable" && is_complete).then_some(group)
         })
     }
 
@@ -190,77 +190,77 @@ impl Scene {
 
 #[test]
 fn partition_has_one_owner_through_an_upgrade_kills_and_a_downgrade() {
-    let (mut scene, families) = (Scene::start(12), ["java", "librdkafka", "franz-go"]);
-    let old = families.map(|family| scene.join(family, "classic"));
-    assert_eq!(scene.settle().epochs, None);
-    let new = families.map(|family| scene.join(family, "consumer"));
-    let mixed = scene.settle();
+    let (mut fixture, families) = (Scene::start(12), ["java", "librdkafka", "franz-go"]);
+    let old = families.map(|family| fixture.join(family, "classic"));
+    assert_eq!(fixture.settle().epochs, None);
+    let new = families.map(|family| fixture.join(family, "consumer"));
+    let mixed = fixture.settle();
     assert_eq!(mixed.members.iter().filter(|member| member.is_classic).count(), 3);
-    scene.leave(old[0]);
-    scene.crash(mixed.coordinator.id.0);
-    scene.leave(old[1]);
-    scene.kill(old[2]);
-    scene.kill(new[2]);
-    let heir = scene.join("franz-go", "consumer");
-    let upgraded = scene.settle();
-    scene.crash(upgraded.coordinator.id.0);
-    assert_eq!(scene.settle().members.len(), 3);
+    fixture.leave(old[0]);
+    fixture.crash(mixed.coordinator.id.0);
+    fixture.leave(old[1]);
+    fixture.kill(old[2]);
+    fixture.kill(new[2]);
+    let successor = fixture.join("franz-go", "consumer");
+    let upgraded = fixture.settle();
+    fixture.crash(upgraded.coordinator.id.0);
+    assert_eq!(fixture.settle().members.len(), 3);
     for family in families {
-        scene.join(family, "classic");
+        fixture.join(family, "classic");
     }
-    scene.settle();
-    [new[0], new[1], heir].into_iter().for_each(|member| scene.leave(member));
-    assert_eq!(scene.settle().epochs, None);
+    fixture.settle();
+    [new[0], new[1], successor].into_iter().for_each(|member| fixture.leave(member));
+    assert_eq!(fixture.settle().epochs, None);
 
-    let members = scene.members.iter().enumerate();
-    let mut tenures =
-        Vec::from_iter(members.flat_map(|(at, it)| it.tenures().into_iter().map(move |tenure| (tenure, at))));
-    tenures.sort_unstable();
-    assert_eq!(BTreeSet::from_iter(tenures.iter().map(|(_, member)| member)).len(), scene.members.len());
-    for (((partition, _, end), first), ((next, since, _), second)) in tenures.iter().zip(&tenures[1..]) {
+    let members = fixture.members.iter().enumerate();
+    let mut ownerships =
+        Vec::from_iter(members.flat_map(|(at, it)| it.tenures().into_iter().map(move |ownership| (ownership, at))));
+    ownerships.sort_unstable();
+    assert_eq!(BTreeSet::from_iter(ownerships.iter().map(|(_, member)| member)).len(), fixture.members.len());
+    for (((partition, _, end), first), ((next, since, _), second)) in ownerships.iter().zip(&ownerships[1..]) {
         assert!(
             partition != next || first == second || end <= since,
-            "members {first} and {second} own {partition}: {tenures:?}"
+            "members {first} and {second} own {partition}: {ownerships:?}"
         );
     }
 }
 
 #[test]
 fn shared_record_is_delivered_until_it_is_accepted_or_given_up() {
-    let mut scene = Scene::start(3);
+    let mut fixture = Scene::start(3);
     let families = ["java", "franz-go", "franz-go", "java", "franz-go", "franz-go"];
-    let members = families.map(|family| scene.join(family, "share"));
-    scene.settle();
+    let members = families.map(|family| fixture.join(family, "share"));
+    fixture.settle();
     let count = |events: &[(i32, i64)], record| events.iter().filter(|it| **it == record).count();
     eventually("every delivery of the poison", PATIENCE, || {
-        let reads = scene.events("reads");
-        scene
+        let reads = fixture.events("reads");
+        fixture
             .written
             .iter()
             .all(|(it, is_poison)| count(&reads, *it) == if *is_poison { DELIVERIES } else { 1 })
             .then_some(())
     });
-    // Each broker leads a partition or coordinates something. The members are slow, so that they hold records when it is killed.
+    // Each broker leads a partition or is a coordinator. The members are slow, so they hold acquired records when it is killed.
     for (node, victim) in (1..=3).zip(members) {
-        let finished = BTreeSet::from_iter(scene.written.keys().copied());
+        let finished = BTreeSet::from_iter(fixture.written.keys().copied());
         let deliveries =
-            |scene: &Scene| scene.events("reads").iter().filter(|record| finished.contains(record)).count();
-        let before = deliveries(&scene);
-        scene.write(15);
-        scene.kill(victim);
-        scene.crash(node);
-        let heir = scene.join("franz-go", "share");
-        scene.await_offsets();
-        assert_eq!(deliveries(&scene), before, "finished records are delivered again");
-        assert_eq!(scene.members[heir].process.ended(), None);
+            |fixture: &Scene| fixture.events("reads").iter().filter(|record| finished.contains(record)).count();
+        let before = deliveries(&fixture);
+        fixture.write(15);
+        fixture.kill(victim);
+        fixture.crash(node);
+        let successor = fixture.join("franz-go", "share");
+        fixture.await_offsets();
+        assert_eq!(deliveries(&fixture), before, "finished records are delivered again");
+        assert_eq!(fixture.members[successor].process.ended(), None);
     }
-    let accepted = scene.events("accepted");
+    let accepted = fixture.events("accepted");
     assert_eq!(BTreeSet::from_iter(&accepted).len(), accepted.len(), "records are accepted twice");
-    assert!(scene.members[3..6].iter().all(|member| !member.events("accepted").is_empty()));
+    assert!(fixture.members[3..6].iter().all(|member| !member.events("accepted").is_empty()));
     eprintln!(
         "{} records, {} deliveries, {} confirmed",
-        scene.written.len(),
-        scene.events("reads").len(),
+        fixture.written.len(),
+        fixture.events("reads").len(),
         accepted.len()
     );
 }

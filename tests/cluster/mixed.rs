@@ -1,4 +1,4 @@
-//! Brokers of one kind with controllers of the other: they register, ask and are asked by the same bytes.
+//! Tests Milena brokers with Apache Kafka controllers, and the reverse. Registration and forwarding must be wire compatible.
 
 use milena_protocol::ErrorCode;
 use milena_tests::{Flavor, Role, TestCluster, eventually};

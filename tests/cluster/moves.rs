@@ -1,4 +1,4 @@
-//! Replicas that Kafka's tool moves between the directories of one broker: throttled, cut off by a kill, and completed.
+//! Moves replicas between the log directories of one broker with Kafka's tool: throttled, interrupted by a kill, and completed.
 
 use std::collections::BTreeMap;
 
@@ -14,31 +14,31 @@ const RECORD_BYTES: usize = 10_000;
 const BROKER: i32 = 1;
 const FOLDERS: [&str; 2] = ["data", "b"];
 
-/// The folder and the log of each partition of the topic on a node; copies under way too.
+/// Returns the directory name and log of each partition of the topic on a node, including future logs.
 fn logs(node: &Node) -> Vec<(String, DescribeLogDirsPartition)> {
     let response = node.ask(4, &DescribeLogDirsRequest { topics: None }).unwrap();
-    let of_topic = response.results.into_iter().flat_map(|dir| {
-        let folder = dir.log_dir.rsplit('/').next().unwrap_or_default().to_owned();
+    let topic_logs = response.results.into_iter().flat_map(|dir| {
+        let dir_name = dir.log_dir.rsplit('/').next().unwrap_or_default().to_owned();
         let topics = dir.topics.into_iter().filter(|topic| *topic.name == *TOPIC);
-        topics.flat_map(|topic| topic.partitions).map(move |log| (folder.clone(), log))
+        topics.flat_map(|topic| topic.partitions).map(move |log| (dir_name.clone(), log))
     });
-    of_topic.collect()
+    topic_logs.collect()
 }
 
-/// The folder of each partition's log.
+/// Returns the directory name of each partition's current log.
 fn places(node: &Node) -> BTreeMap<i32, String> {
     let logs = logs(node).into_iter().filter(|(_, log)| !log.is_future_key);
-    logs.map(|(folder, log)| (log.partition_index, folder)).collect()
+    logs.map(|(dir, log)| (log.partition_index, dir)).collect()
 }
 
-/// Every replica stays on its broker; those of one broker go to these folders.
+/// Builds a reassignment that keeps every replica on its broker and moves the replicas of `BROKER` to the given directories.
 fn plan(cluster: &TestCluster, places: &BTreeMap<i32, String>) -> String {
     let metadata = cluster.node(BROKER).metadata(&[TOPIC]).unwrap();
     let partitions = metadata.topics[0].partitions.iter().map(|partition| {
         let index = partition.partition_index;
-        let folder = cluster.node(BROKER).folder().join(&places[&index]);
+        let dir = cluster.node(BROKER).folder().join(&places[&index]);
         let dirs = partition.replica_nodes.iter().map(|node| match *node {
-            BROKER => format!("{:?}", folder.display().to_string()),
+            BROKER => format!("{:?}", dir.display().to_string()),
             _ => "\"any\"".to_owned(),
         });
         let dirs: Vec<_> = dirs.collect();
@@ -59,16 +59,16 @@ fn replicas_move_between_directories_throttled_and_over_a_kill() {
         let index = i32::try_from(number).unwrap() % PARTITIONS;
         produce_sized(&bootstraps, index, RECORD_BYTES);
     }
-    let other = |folder: &String| FOLDERS[usize::from(folder == FOLDERS[0])].to_owned();
-    let wanted: BTreeMap<_, _> =
-        places(cluster.node(BROKER)).iter().map(|(index, folder)| (*index, other(folder))).collect();
-    assert_eq!(wanted.len(), PARTITIONS as usize);
+    let other = |dir: &String| FOLDERS[usize::from(dir == FOLDERS[0])].to_owned();
+    let targets: BTreeMap<_, _> =
+        places(cluster.node(BROKER)).iter().map(|(index, dir)| (*index, other(dir))).collect();
+    assert_eq!(targets.len(), PARTITIONS as usize);
     let file = cluster.node(BROKER).folder().join("plan.json").to_string_lossy().into_owned();
-    std::fs::write(&file, plan(&cluster, &wanted)).unwrap();
+    std::fs::write(&file, plan(&cluster, &targets)).unwrap();
     let bootstrap = cluster.bootstrap();
-    let reassign = |further: &[&str]| {
+    let reassign = |extra: &[&str]| {
         let arguments = ["--bootstrap-server", &bootstrap, "--reassignment-json-file", &file];
-        let arguments = [&arguments[..], further].concat();
+        let arguments = [&arguments[..], extra].concat();
         java::tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", &arguments).unwrap()
     };
 
@@ -83,9 +83,9 @@ fn replicas_move_between_directories_throttled_and_over_a_kill() {
     assert!(lagging(cluster.node(BROKER)), "{:?}", logs(cluster.node(BROKER)));
 
     reassign(&["--execute", "--additional", "--replica-alter-log-dirs-throttle", "100000000"]);
-    eventually("all replicas where they are wanted", PATIENCE, || {
+    eventually("all replicas in their target directories", PATIENCE, || {
         let all = logs(cluster.node(BROKER));
-        let is_done = places(cluster.node(BROKER)) == wanted && !all.iter().any(|(_, log)| log.is_future_key);
+        let is_done = places(cluster.node(BROKER)) == targets && !all.iter().any(|(_, log)| log.is_future_key);
         is_done.then_some(())
     });
     let verified = reassign(&["--verify"]);
@@ -93,5 +93,5 @@ fn replicas_move_between_directories_throttled_and_over_a_kill() {
     (0..PARTITIONS).for_each(|index| assert!(produce_sized(&bootstraps, index, 1) >= RECORDS));
     cluster.stop(BROKER);
     cluster.restart(BROKER).unwrap();
-    assert_eq!(places(cluster.node(BROKER)), wanted);
+    assert_eq!(places(cluster.node(BROKER)), targets);
 }

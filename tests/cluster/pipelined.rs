@@ -1,5 +1,4 @@
-//! Requests of one connection that are sent before those before them are answered. `MILENA_TEST_BROKER=kafka` shows what
-//! Apache Kafka does.
+//! Tests pipelined requests on one connection. `MILENA_TEST_BROKER=kafka` runs the test against Apache Kafka.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -15,10 +14,10 @@ use milena_tests::{Flavor, Role, TestCluster, eventually, frame};
 use crate::PATIENCE;
 
 const VERSION: i16 = 9;
-/// Nobody who is silent counts as out of sync.
+/// Timeouts long enough that a paused broker stays in the ISR.
 const SETTINGS: [(&str, &str); 2] =
     [("broker.session.timeout.ms", "600000"), ("replica.lag.time.max.ms", "600000")];
-/// Led by the same broker, each with another follower.
+/// Two topics with the same leader and different followers.
 const WAITING: (&str, [i32; 2]) = ("waiting", [LEADER, SLOW]);
 const REFUSED: (&str, [i32; 2]) = ("refused", [LEADER, AWAY]);
 const LEADER: i32 = 2;
@@ -36,11 +35,11 @@ fn create(cluster: &TestCluster, (name, broker_ids): (&str, [i32; 2])) {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    let answer = cluster.node(LEADER).ask(7, &request).unwrap();
-    assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
+    let response = cluster.node(LEADER).ask(7, &request).unwrap();
+    assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// Sends a record with `acks=all`, of an idempotent producer where it has a sequence, and waits for nothing.
+/// Sends a record with `acks=all` without reading the response. A non-negative `sequence` makes the write idempotent.
 fn send(stream: &mut TcpStream, topic: &str, sequence: i32) {
     let mut batch = BatchBuilder::default();
     if sequence >= 0 {
@@ -56,33 +55,33 @@ fn send(stream: &mut TcpStream, topic: &str, sequence: i32) {
     stream.write_all(&frame::request_bytes(sequence, VERSION, &request)).unwrap();
 }
 
-/// The error and the offset of the next answer.
+/// Reads the next response and returns its error and offset.
 fn answer(stream: &mut TcpStream) -> (ErrorCode, i64) {
-    let answer = frame::read_frame(stream).unwrap();
-    let answer = frames::decode_response::<ProduceRequest>(answer, VERSION).unwrap();
-    let partition = &answer.responses[0].partition_responses[0];
+    let response = frame::read_frame(stream).unwrap();
+    let response = frames::decode_response::<ProduceRequest>(response, VERSION).unwrap();
+    let partition = &response.responses[0].partition_responses[0];
     (partition.error_code.into(), partition.base_offset)
 }
 
-/// Sets `min.insync.replicas` and waits until a record on another connection is answered so.
+/// Sets `min.insync.replicas` and waits until a record on another connection gets the `expected` result. Returns its offset.
 fn set_min_isr(cluster: &TestCluster, value: &str, expected: ErrorCode) -> i64 {
     let name = "min.insync.replicas".into();
     let config = AlterableConfig { name, config_operation: 0, value: Some(value.into()) };
     let (resource_type, resource_name, configs) = (2, REFUSED.0.into(), vec![config]);
     let resource = AlterConfigsResource { resource_type, resource_name, configs };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answered = cluster.node(LEADER).ask(1, &request).unwrap();
-    assert_eq!(answered.responses[0].error_code, 0, "{answered:?}");
+    let altered = cluster.node(LEADER).ask(1, &request).unwrap();
+    assert_eq!(altered.responses[0].error_code, 0, "{altered:?}");
     let mut stream = frame::connect(&cluster.node(LEADER).bootstrap()).unwrap();
-    eventually("an answer by the new minimum", PATIENCE, || {
+    eventually("the new minimum to take effect", PATIENCE, || {
         send(&mut stream, REFUSED.0, -1);
         let (error, offset) = answer(&mut stream);
         (error == expected).then_some(offset)
     })
 }
 
-/// Else a producer with several requests in flight is told late that the first of them was refused, and those behind it are
-/// taken without it, or come out of order.
+/// Otherwise a producer with several requests in flight learns late that the first one was rejected, while the following ones are
+/// accepted without it or are out of order.
 #[test]
 fn a_request_is_refused_only_when_those_before_it_are_answered() {
     let flavor = Flavor::wanted();
@@ -98,14 +97,14 @@ fn a_request_is_refused_only_when_those_before_it_are_answered() {
     slow.signal("STOP");
     let mut stream = frame::connect(&cluster.node(LEADER).bootstrap()).unwrap();
     send(&mut stream, WAITING.0, 0);
-    // Too few replicas are in sync now. When its turn comes, one is enough.
+    // The ISR is too small now, but one replica will be enough when this request is processed.
     send(&mut stream, REFUSED.0, 0);
     let end = 1 + set_min_isr(&cluster, "1", ErrorCode::None);
     send(&mut stream, REFUSED.0, 1);
     slow.signal("CONT");
-    let answers = [(); 3].map(|()| answer(&mut stream));
-    assert_eq!(answers, [(ErrorCode::None, 0), (ErrorCode::None, end), (ErrorCode::None, end + 1)]);
-    // What stands when the turn comes is refused.
+    let responses = [(); 3].map(|()| answer(&mut stream));
+    assert_eq!(responses, [(ErrorCode::None, 0), (ErrorCode::None, end), (ErrorCode::None, end + 1)]);
+    // A request is rejected if the ISR is still too small when it is processed.
     set_min_isr(&cluster, "2", ErrorCode::NotEnoughReplicas);
     send(&mut stream, WAITING.0, 1);
     (2..4).for_each(|sequence| send(&mut stream, REFUSED.0, sequence));

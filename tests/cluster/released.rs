@@ -1,5 +1,5 @@
-//! Brokers open what earlier versions wrote: topics, every record, offsets, transactions and users. `tests/released/README.md` says
-//! what the archives hold.
+//! Brokers must open the data of earlier versions: topics, all records, offsets, transactions and users.
+//! `tests/released/README.md` describes the archives.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use milena_tests::{Flavor, Role, TestCluster, eventually, paths, transactional};
 use crate::PATIENCE;
 
 const CLUSTER_ID: (&str, &str) = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
-/// The data is older than records and offsets are kept by default.
+/// The data is older than the default retention of records and offsets.
 const SETTINGS: [(&str, &str); 2] = [("log.retention.ms", "-1"), ("offsets.retention.minutes", "2147483647")];
 /// The settings with which the nodes of `279c010.tar.xz` ran.
 const SETTINGS_279C010: [(&str, &str); 4] = [
@@ -23,13 +23,13 @@ const SETTINGS_279C010: [(&str, &str); 4] = [
     ("offsets.topic.num.partitions", "4"),
     ("transaction.state.log.num.partitions", "4"),
 ];
-/// In the order in which they were written.
+/// The codecs in the order in which they were written.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-/// Records of each codec in a partition of `plain`, and keys of the other topics.
+/// Number of records per codec in a partition of `plain`, and number of keys in the other topics.
 const BATCH: i64 = 100;
 const KEYS: i64 = 20;
 
-/// Three brokers on the disks of an archive.
+/// Starts three brokers on the data directories from an archive.
 fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
     let settings = [&SETTINGS[..], settings].concat();
     let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &settings).unwrap();
@@ -45,7 +45,7 @@ fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
     cluster
 }
 
-/// Everything in a partition, once it has a leader.
+/// Reads all records of a partition, waiting until it has a leader.
 fn read(cluster: &TestCluster, partition: (&str, i32)) -> Vec<ReadRecord> {
     eventually(&format!("a leader of {partition:?}"), PATIENCE, || {
         cluster.nodes().iter().find_map(|node| node.read(partition).ok()?.ok())
@@ -58,7 +58,7 @@ fn record(offset: i64, key: Option<i64>, value: &str, codec: Option<&str>) -> Re
     ReadRecord { offset, key, value: Some(value.to_owned()), headers: headers.collect() }
 }
 
-/// A partition of `plain`: its keys are those whose remainder by 3 is its index.
+/// Returns the expected records of a partition of `plain`. It holds the keys with `key % 3 == index`.
 fn plain(index: i32) -> Vec<ReadRecord> {
     let codecs = if index < 3 { &CODECS[..] } else { &[] };
     let mut records = Vec::new();
@@ -72,13 +72,13 @@ fn plain(index: i32) -> Vec<ReadRecord> {
     records
 }
 
-/// A topic to which each codec wrote each key.
+/// Returns the expected records of a topic in which each key was written with each codec.
 fn keyed() -> Vec<ReadRecord> {
     let places = (0..).zip(CODECS.iter().flat_map(|codec| (0..KEYS).map(move |key| (key, *codec))));
     places.map(|(offset, (key, codec))| record(offset, Some(key), codec, None)).collect()
 }
 
-/// The newest record of each key.
+/// Returns the newest record of each key.
 fn newest(records: Vec<ReadRecord>) -> Vec<ReadRecord> {
     let newest: BTreeMap<_, _> = records.into_iter().map(|record| (record.key.clone(), record)).collect();
     let mut newest: Vec<_> = newest.into_values().collect();
@@ -86,13 +86,13 @@ fn newest(records: Vec<ReadRecord>) -> Vec<ReadRecord> {
     newest
 }
 
-/// The offsets of a group in a topic, by partition.
+/// Returns a group's committed offsets for a topic, by partition.
 fn committed(cluster: &TestCluster, group: &str, topic: &str) -> BTreeMap<i32, i64> {
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
     eventually("the coordinator of the group", PATIENCE, || {
-        let answers = cluster.nodes().iter().filter_map(|node| node.ask(7, &request).ok());
-        let answer = answers.into_iter().find(|answer| answer.error_code == 0)?;
-        let topics = answer.topics.into_iter().filter(|found| *found.name == *topic);
+        let responses = cluster.nodes().iter().filter_map(|node| node.ask(7, &request).ok());
+        let response = responses.into_iter().find(|response| response.error_code == 0)?;
+        let topics = response.topics.into_iter().filter(|found| *found.name == *topic);
         let partitions = topics.flat_map(|topic| topic.partitions);
         Some(partitions.map(|found| (found.partition_index, found.committed_offset)).collect())
     })
@@ -103,7 +103,7 @@ fn check_topics(cluster: &TestCluster) {
     for index in 0..4 {
         assert_eq!(read(cluster, ("plain", index)), plain(index), "partition {index}");
     }
-    // It may have been compacted meanwhile.
+    // The topic may have been compacted in the meantime.
     assert_eq!(newest(read(cluster, ("kept", 0))), newest(keyed()));
     assert_eq!(read(cluster, ("forever", 0)), keyed());
     assert_eq!(committed(cluster, "shop", "plain"), BTreeMap::from([(0, 300), (1, 300), (2, 300)]));
@@ -118,7 +118,7 @@ fn check_across_restart(mut cluster: TestCluster, check: impl Fn(&TestCluster)) 
     check(&cluster);
 }
 
-/// The values that some of the 20 transactions wrote to a partition of `_ledger`.
+/// Returns the values that the selected ones of the 20 transactions wrote to a partition of `_ledger`.
 fn ledger(index: i32, includes: impl Fn(&i32) -> bool) -> Vec<String> {
     let values =
         |transaction: i32| (index..10).step_by(2).map(move |number| format!("{transaction}-{number}"));

@@ -1,4 +1,4 @@
-//! What only the active controller may answer is answered by every broker, and each shows at once what it told.
+//! Every broker forwards controller requests, and its own metadata reflects the change as soon as it responds.
 
 use std::time::Instant;
 
@@ -54,8 +54,8 @@ fn value(node: &Node, resource_type: i8, name: &str, key: &str) -> Option<String
     let configuration_keys = Some(vec![key.into()]);
     let resource = DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = node.ask(4, &request).unwrap();
-    answer.results[0].configs[0].value.as_ref().map(ToString::to_string)
+    let response = node.ask(4, &request).unwrap();
+    response.results[0].configs[0].value.as_ref().map(ToString::to_string)
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn every_broker_takes_rules_of_access_control_and_shows_them_at_once() {
         ("super.users", "User:ANONYMOUS"),
     ];
     let cluster = TestCluster::start(3, &settings).unwrap();
-    let rule = AclCreation {
+    let acl = AclCreation {
         resource_type: TOPIC,
         resource_name: "orders".into(),
         resource_pattern_type: 3,
@@ -125,7 +125,7 @@ fn every_broker_takes_rules_of_access_control_and_shows_them_at_once() {
         permission_type: ANY,
     };
     for node in cluster.nodes() {
-        let created = node.ask(3, &CreateAclsRequest { creations: vec![rule.clone()] }).unwrap();
+        let created = node.ask(3, &CreateAclsRequest { creations: vec![acl.clone()] }).unwrap();
         assert_eq!(ErrorCode::from(created.results[0].error_code), ErrorCode::None, "broker {}", node.id());
         assert_eq!(node.ask(3, &all).unwrap().resources.len(), 1);
         let deleted = node.ask(3, &DeleteAclsRequest { filters: vec![every.clone()] }).unwrap();
@@ -156,15 +156,15 @@ fn every_broker_creates_topics_by_itself_and_hands_out_producer_ids() {
                 transactional_id: None,
                 ..Default::default()
             };
-            node.ask(4, &request).ok().filter(|answer| answer.error_code == 0)
+            node.ask(4, &request).ok().filter(|response| response.error_code == 0)
         });
         ids.push(producer.producer_id);
 
         let coordinator = eventually("a coordinator", PATIENCE, || {
             let request =
                 FindCoordinatorRequest { coordinator_keys: vec!["readers".into()], ..Default::default() };
-            let answer = node.ask(4, &request).ok()?;
-            answer.coordinators.into_iter().find(|found| found.error_code == 0)
+            let response = node.ask(4, &request).ok()?;
+            response.coordinators.into_iter().find(|found| found.error_code == 0)
         });
         assert!((1..=3).contains(&coordinator.node_id), "{coordinator:?}");
     }
@@ -177,21 +177,21 @@ fn every_broker_creates_topics_by_itself_and_hands_out_producer_ids() {
 fn brokers_and_controllers_tell_of_each_other() {
     let cluster = TestCluster::start(3, &[]).unwrap();
     for node in cluster.nodes() {
-        let of_brokers = DescribeClusterRequest { endpoint_type: 1, ..Default::default() };
-        let answer = node.ask(1, &of_brokers).unwrap();
-        let mut told: Vec<_> =
-            answer.brokers.iter().map(|one| format!("{}:{}", one.host, one.port)).collect();
-        told.sort_unstable();
+        let describe_brokers = DescribeClusterRequest { endpoint_type: 1, ..Default::default() };
+        let response = node.ask(1, &describe_brokers).unwrap();
+        let mut listed: Vec<_> =
+            response.brokers.iter().map(|one| format!("{}:{}", one.host, one.port)).collect();
+        listed.sort_unstable();
         let mut expected: Vec<_> = cluster.nodes().iter().map(Node::bootstrap).collect();
         expected.sort_unstable();
-        assert_eq!(told, expected);
-        assert!((1..=3).contains(&answer.controller_id));
+        assert_eq!(listed, expected);
+        assert!((1..=3).contains(&response.controller_id));
 
-        let of_controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+        let describe_controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
         eventually("all controllers at each controller listener", PATIENCE, || {
             let mut stream = frame::connect(&node.controller_address()).ok()?;
-            let answer = frame::exchange(&mut stream, 1, &of_controllers).ok()?;
-            (answer.brokers.len() == 3 && answer.controller_id == cluster.controller(&[])).then_some(())
+            let response = frame::exchange(&mut stream, 1, &describe_controllers).ok()?;
+            (response.brokers.len() == 3 && response.controller_id == cluster.controller(&[])).then_some(())
         });
     }
 }
@@ -202,18 +202,18 @@ fn a_controller_that_is_not_the_active_one_says_so() {
     let topic =
         CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    let ask = |node: &Node| {
+    let create_on = |node: &Node| {
         let mut stream = frame::connect(&node.controller_address()).unwrap();
-        let answer = frame::exchange(&mut stream, 7, &request).unwrap();
-        ErrorCode::from(answer.topics[0].error_code)
+        let response = frame::exchange(&mut stream, 7, &request).unwrap();
+        ErrorCode::from(response.topics[0].error_code)
     };
-    let answers = eventually("a controller that stays the active one", PATIENCE, || {
+    let responses = eventually("a controller that stays the active one", PATIENCE, || {
         let active = cluster.controller(&[]);
         let others = cluster.nodes().iter().filter(|node| node.id() != active);
-        let answers: Vec<_> = others.map(ask).collect();
-        (cluster.controller(&[]) == active).then_some(answers)
+        let responses: Vec<_> = others.map(create_on).collect();
+        (cluster.controller(&[]) == active).then_some(responses)
     });
-    assert_eq!(answers, [ErrorCode::NotController; 2]);
+    assert_eq!(responses, [ErrorCode::NotController; 2]);
 }
 
 #[test]
@@ -234,9 +234,9 @@ fn a_broker_that_says_that_nothing_moves_shows_where_everything_went() {
         assert_eq!(frame::exchange(&mut stream, 0, &request).unwrap().error_code, 0);
         let moving = ListPartitionReassignmentsRequest { timeout_ms: 30_000, topics: None };
         let deadline = Instant::now() + PATIENCE;
-        // Without a pause: what was told may be ahead for less than a millisecond.
+        // Poll without sleeping, because the response may be ahead of the metadata for less than a millisecond.
         while !frame::exchange(&mut stream, 0, &moving).unwrap().topics.is_empty() {
-            assert!(Instant::now() < deadline, "round {round} moves without end");
+            assert!(Instant::now() < deadline, "the reassignment of round {round} does not finish");
         }
         let named = MetadataRequestTopic { name: Some("moved".into()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };

@@ -1,6 +1,6 @@
-//! A replica whose storage fails leaves the leadership to an intact replica, and returns by itself.
+//! A replica whose storage fails gives up leadership to an intact replica, and rejoins automatically.
 //!
-//! Node 1 is the controller and answers Metadata. The partition has its replicas on the brokers 2 and 3, and 2 leads first.
+//! Node 1 is the controller and serves Metadata. The partition has its replicas on brokers 2 and 3, and broker 2 leads first.
 //! The tests use only the wire protocol, `/metrics` and files, so `MILENA_BROKER` can name any release.
 
 use std::fs;
@@ -48,12 +48,12 @@ fn create_topic(cluster: &TestCluster, min_isr: &'static str) {
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// A file or directory in the log directory of broker 2.
+/// Returns the path of a file or directory in the log directory of broker 2.
 fn path(cluster: &TestCluster, name: &str) -> PathBuf {
     cluster.node(2).folder().join("data").join(name)
 }
 
-/// The leader and the sorted ISR.
+/// Returns the leader and the sorted ISR.
 fn state(cluster: &TestCluster) -> Option<(i32, Vec<i32>)> {
     let mut partition = cluster.node(1).metadata(&[TOPIC]).ok()?.topics.pop()?.partitions.pop()?;
     partition.isr_nodes.sort_unstable();

@@ -1,4 +1,4 @@
-//! What Apache Kafka's tools find in a cluster of ours: replicas that agree, and metadata that its shell reads.
+//! Runs Apache Kafka's tools against a Milena cluster: the replicas must match, and Kafka's shell must read the metadata.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use milena_tests::{Node, Process, TestCluster, eventually, java};
 use crate::PATIENCE;
 use crate::dirs::{PARTITIONS, TOPIC, create, produce};
 
-/// The newest metadata snapshot of a node.
+/// Returns the newest metadata snapshot of a node.
 fn snapshot(node: &Node) -> Option<PathBuf> {
-    let folder = node.folder().join("data/__cluster_metadata-0");
-    let files = std::fs::read_dir(folder).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
+    let dir = node.folder().join("data/__cluster_metadata-0");
+    let files = std::fs::read_dir(dir).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "checkpoint");
     files.filter(is_snapshot).max()
 }
@@ -21,8 +21,8 @@ fn shell(snapshot: &Path, command: &[&str]) -> String {
     java::tool("org.apache.kafka.shell.MetadataShell", &arguments).unwrap()
 }
 
-fn directory_id(folder: &Path) -> String {
-    let properties = std::fs::read_to_string(folder.join("meta.properties")).unwrap();
+fn directory_id(dir: &Path) -> String {
+    let properties = std::fs::read_to_string(dir.join("meta.properties")).unwrap();
     let id = properties.lines().find_map(|line| line.strip_prefix("directory.id="));
     id.expect("a directory id").replace('\\', "")
 }
@@ -43,21 +43,21 @@ fn kafkas_tools_read_replicas_and_metadata() {
 
     let node = cluster.node(1);
     let ids: Vec<_> = ["data", "b"].map(|name| directory_id(&node.folder().join(name))).into();
-    // Kafka's shell can run its command before it has published the snapshot that it read, and then finds no file. Each answer
-    // is therefore awaited by itself.
-    let await_answer = |command: &str, path: &str, is_right: &dyn Fn(&str) -> bool| {
-        eventually(&format!("the shell's answer to {command} {path}"), PATIENCE, || {
+    // Kafka's shell can run its command before it has published the snapshot that it read, and then finds no file. Each command
+    // is therefore retried separately.
+    let await_output = |command: &str, path: &str, is_right: &dyn Fn(&str) -> bool| {
+        eventually(&format!("the shell's output for {command} {path}"), PATIENCE, || {
             is_right(&shell(&snapshot(node)?, &[command, path])).then_some(())
         });
     };
-    await_answer("ls", "/image/topics/byName", &|topics| topics.contains(TOPIC));
+    await_output("ls", "/image/topics/byName", &|topics| topics.contains(TOPIC));
     for index in 0..PARTITIONS {
         let names_a_directory = |partition: &str| ids.iter().any(|id| partition.contains(id.as_str()));
-        await_answer("cat", &format!("/image/topics/byName/{TOPIC}/{index}"), &names_a_directory);
+        await_output("cat", &format!("/image/topics/byName/{TOPIC}/{index}"), &names_a_directory);
     }
 }
 
-/// The tool goes on until it is ended.
+/// Runs ReplicaVerificationTool, which keeps running until it is killed.
 fn verify_replicas(bootstrap: &str) {
     let mut command = java::java();
     command.arg("org.apache.kafka.tools.ReplicaVerificationTool");

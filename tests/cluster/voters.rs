@@ -1,4 +1,4 @@
-//! The voters of the metadata quorum change while it runs, by Apache Kafka's own tool.
+//! Changes the voters of a running metadata quorum with Apache Kafka's tool.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::PATIENCE;
 
 const TOOL: &str = "org.apache.kafka.tools.MetadataQuorumCommand";
 
-/// The ids of voters and observers, as the tool describes them.
+/// Returns the ids of the voters and observers that the tool reports.
 fn replicas(cluster: &TestCluster, broker: i32) -> Option<(BTreeSet<i32>, BTreeSet<i32>)> {
     let bootstrap = cluster.node(broker).bootstrap();
     let arguments = ["--bootstrap-server", &bootstrap, "describe", "--replication"];
@@ -36,23 +36,23 @@ fn add(cluster: &TestCluster, id: i32) {
     change(cluster, 1, &arguments, &format!("Added controller {id}"), |voters| voters.contains(&id));
 }
 
-/// Runs the tool until it says `done`, or until the voters that `broker` knows are as wanted: who tries again after an
-/// answer was lost is refused, since the change was made.
+/// Runs the tool until it prints `done`, or until `broker` reports the expected voters. The second check is needed because a
+/// retry after a lost response is rejected: the change was already made.
 fn change(
     cluster: &TestCluster,
     broker: i32,
     arguments: &[&str],
     done: &str,
-    is_wanted: impl Fn(&BTreeSet<i32>) -> bool,
+    is_expected: impl Fn(&BTreeSet<i32>) -> bool,
 ) {
     eventually(done, PATIENCE, || match java::tool(TOOL, arguments) {
-        Ok(said) => {
-            assert!(said.contains(done), "{said}");
+        Ok(output) => {
+            assert!(output.contains(done), "{output}");
             Some(())
         }
         Err(_) => {
             let (voters, _) = replicas(cluster, broker)?;
-            (!voters.is_empty() && is_wanted(&voters)).then_some(())
+            (!voters.is_empty() && is_expected(&voters)).then_some(())
         }
     });
 }
@@ -63,16 +63,16 @@ fn directory_id(cluster: &TestCluster, id: i32) -> String {
     meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap().to_owned()
 }
 
-/// Takes the node `id` out of the voters, by way of `broker`.
+/// Removes the node `id` from the voters, sending the request to `broker`.
 fn remove(cluster: &TestCluster, id: i32, broker: i32) {
     remove_directory(cluster, (id, &directory_id(cluster, id)), broker);
 }
 
 fn remove_directory(cluster: &TestCluster, (id, directory): (i32, &str), broker: i32) {
     let bootstrap = cluster.node(broker).bootstrap();
-    let (to, who) = (["--bootstrap-server", &bootstrap, "remove-controller"], id.to_string());
-    let who = ["--controller-id", &who, "--controller-directory-id", directory];
-    change(cluster, broker, &[&to[..], &who].concat(), "Removed", |voters| !voters.contains(&id));
+    let (to, voter) = (["--bootstrap-server", &bootstrap, "remove-controller"], id.to_string());
+    let voter = ["--controller-id", &voter, "--controller-directory-id", directory];
+    change(cluster, broker, &[&to[..], &voter].concat(), "Removed", |voters| !voters.contains(&id));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn one_voter_becomes_three_and_the_first_one_may_go() {
     remove(&cluster, 1, 2);
     await_voters(&cluster, 2, &[2, 3]);
     assert_ne!(cluster.controller(&[]), 1);
-    // The voters are those of the log, whatever the directories were formatted with.
+    // The voter set comes from the log, regardless of how the directories were formatted.
     cluster.stop_all();
     cluster.launch_all().unwrap();
     cluster.await_all();
@@ -102,21 +102,21 @@ fn a_voter_that_lost_its_directory_is_another_one_until_it_is_added() {
     cluster.await_all();
     await_voters(&cluster, 2, &[1, 2, 3]);
     cluster.kill(1);
-    let (former, folder) = (directory_id(&cluster, 1), cluster.node(1).folder().to_owned());
-    std::fs::remove_dir_all(folder.join("data")).unwrap();
-    let properties = std::fs::read_to_string(folder.join("server.properties")).unwrap();
+    let (former, dir) = (directory_id(&cluster, 1), cluster.node(1).folder().to_owned());
+    std::fs::remove_dir_all(dir.join("data")).unwrap();
+    let properties = std::fs::read_to_string(dir.join("server.properties")).unwrap();
     let properties: Vec<_> =
         properties.lines().filter(|line| !line.starts_with("initial.controllers")).collect();
-    std::fs::write(folder.join("server.properties"), properties.join("\n")).unwrap();
+    std::fs::write(dir.join("server.properties"), properties.join("\n")).unwrap();
     cluster.restart(1).unwrap();
     let both = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1]));
-    eventually("a stranger", PATIENCE, || replicas(&cluster, 2).filter(|found| *found == both));
+    eventually("node 1 as an observer", PATIENCE, || replicas(&cluster, 2).filter(|found| *found == both));
     remove_directory(&cluster, (1, &former), 2);
     add(&cluster, 1);
     await_voters(&cluster, 2, &[1, 2, 3]);
 }
 
-/// Leaves node 3, which is of Apache Kafka, as the only voter that may be elected: the one that votes for it lacks a record.
+/// Makes node 3, which runs Apache Kafka, the only electable voter. The other running voter lacks the latest record.
 fn give_up_leading(cluster: &mut TestCluster) {
     let active = cluster.controller(&[]);
     if active == 3 {
@@ -132,7 +132,7 @@ fn give_up_leading(cluster: &mut TestCluster) {
     cluster.await_all();
 }
 
-/// Three static voters, one of them of Apache Kafka; one of `leading` leads when the level is raised.
+/// Upgrades `kraft.version` with three static voters, one of them Apache Kafka. The leader is of the flavor `leading`.
 fn raise_kraft_version(leading: Flavor) {
     let flavors = [Flavor::Milena, Flavor::Milena, Flavor::Kafka];
     let nodes = flavors.map(|flavor| (Role::Combined, flavor));
@@ -152,26 +152,27 @@ fn raise_kraft_version(leading: Flavor) {
         cluster.await_all();
     }
     assert_eq!(cluster.node(cluster.controller(&[])).flavor(), leading);
-    // The voters introduce themselves to their leader after a while.
+    // The voters send their details to the leader only after a while.
     eventually("kraft.version 1", PATIENCE, || {
         features(&["upgrade", "--feature", "kraft.version=1"])
             .ok()
-            .filter(|said| said.contains("was upgraded"))
+            .filter(|output| output.contains("was upgraded"))
     });
-    let is_raised = |said: &str| {
-        let level = said.lines().find(|line| line.contains("kraft.version"));
+    let is_raised = |output: &str| {
+        let level = output.lines().find(|line| line.contains("kraft.version"));
         level.is_some_and(|line| line.contains("FinalizedVersionLevel: 1"))
     };
     for node in cluster.nodes() {
         eventually("the level at every broker", PATIENCE, || {
             let to = ["--bootstrap-server", &node.bootstrap(), "describe"];
-            java::tool("org.apache.kafka.tools.FeatureCommand", &to).ok().filter(|said| is_raised(said))
+            java::tool("org.apache.kafka.tools.FeatureCommand", &to).ok().filter(|output| is_raised(output))
         });
     }
-    let refused = features(&["downgrade", "--feature", "kraft.version=0"]).unwrap_err();
-    let refused = format!("{refused:#}");
-    assert!(refused.contains("Can't downgrade the version of this feature."), "{refused}");
-    // The configuration names them still, and the log counts. Apache Kafka would not end in order without a quorum.
+    let error = features(&["downgrade", "--feature", "kraft.version=0"]).unwrap_err();
+    let error = format!("{error:#}");
+    assert!(error.contains("Can't downgrade the version of this feature."), "{error}");
+    // The configuration still lists the static voters, but the log takes precedence. Kill Apache Kafka, because it cannot shut
+    // down cleanly without a quorum.
     cluster.kill(3);
     cluster.stop_all();
     cluster.launch_all().unwrap();

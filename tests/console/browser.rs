@@ -1,4 +1,4 @@
-//! Starts a broker with records, groups and a transaction, and lets `journeys.mjs` use its console in Chromium.
+//! Starts a broker with records, groups and a transaction, and runs `journeys.mjs` against its console in Chromium.
 
 use std::process::Command;
 
@@ -10,15 +10,15 @@ use milena_tests::{Process, paths};
 
 use crate::fixture::{Stage, record};
 
-/// Must stay text wherever it is shown.
+/// Untrusted input that every page must display as plain text.
 const MARKUP: &str =
     "=1+1\"><script>document.title='taken'</script><img src=x onerror=alert(1)>\u{1b}[2J\u{202e}";
 /// 2026-05-04 09:00 UTC.
 const MORNING_MS: i64 = 1_777_885_200_000;
 
-async fn fill(stage: &Stage) {
+async fn fill(fixture: &Stage) {
     for (topic, partitions) in [("orders", 2), ("encoded", 1), ("hostile", 1), ("payments", 1)] {
-        stage.topic(topic, partitions, 1).await;
+        fixture.topic(topic, partitions, 1).await;
     }
     let order = |number: i32| {
         let item = ["tyres", "diesel", "brake pads", "wipers", "coolant"][number as usize % 5];
@@ -31,32 +31,32 @@ async fn fill(stage: &Stage) {
             ..record("orders", &format!("truck-{number}"), value)
         }
     };
-    stage.write(Compression::None, (0..200).map(order)).await;
-    // Behind the ids stand the examples of Avro's specification and of Protobuf's guide to its encoding.
+    fixture.write(Compression::None, (0..200).map(order)).await;
+    // After the schema ids come the examples from the Avro specification and from the Protobuf encoding guide.
     let encoded: [&[u8]; 4] = [
         b"\0\0\0\0\x01\x36\x06foo",
         b"\0\0\0\0\x02\x02\x02\x1a\x03\x08\x96\x01",
         b"\0\0\0\0\x03\0\x12\x07testing",
         b"\xff\xfe",
     ];
-    stage.write(Compression::Gzip, encoded.map(|value| record("encoded", "k", value))).await;
+    fixture.write(Compression::Gzip, encoded.map(|value| record("encoded", "k", value))).await;
     let headers = vec![(MARKUP.to_owned(), Some(MARKUP.into()))];
-    stage.write(Compression::None, [ProducerRecord { headers, ..record("hostile", MARKUP, MARKUP) }]).await;
-    stage.commit("billing", "orders", 30).await;
-    stage.commit(MARKUP, "hostile", 0).await;
-    stage.begin(MARKUP, "payments");
+    fixture.write(Compression::None, [ProducerRecord { headers, ..record("hostile", MARKUP, MARKUP) }]).await;
+    fixture.commit("billing", "orders", 30).await;
+    fixture.commit(MARKUP, "hostile", 0).await;
+    fixture.begin(MARKUP, "payments");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn people_find_their_way_in_a_browser() {
     let registry_port = free_port().unwrap().to_string();
     let registry = format!("http://key:se%2Fcret@127.0.0.1:{registry_port}/api/");
-    let stage = Stage::closed("SASL_PLAINTEXT", &[], &[("MILENA_CONSOLE_SCHEMA_REGISTRY", &registry)]);
-    fill(&stage).await;
+    let fixture = Stage::closed("SASL_PLAINTEXT", &[], &[("MILENA_CONSOLE_SCHEMA_REGISTRY", &registry)]);
+    fill(&fixture).await;
     let mut member = Command::new("kcat");
     member.args([
         "-b",
-        &stage.cluster.bootstrap(),
+        &fixture.cluster.bootstrap(),
         "-X",
         &format!("client.id={MARKUP}"),
         "-G",
@@ -64,7 +64,7 @@ async fn people_find_their_way_in_a_browser() {
         "encoded",
     ]);
     let _member = Process::start(member).unwrap();
-    let root = stage.visitor.logged_in("root:secret");
+    let root = fixture.visitor.logged_in("root:secret");
     root.data_with("group?id=dashboards", |page| page["state"] == "Stable");
     root.data_with("groups", |page| page["count"] == 3);
 

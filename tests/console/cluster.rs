@@ -1,4 +1,4 @@
-//! One broker's console shows the whole cluster: figures of other brokers, moves, and failures with advice.
+//! Tests that one broker's console shows the whole cluster: statistics of other brokers, reassignments, and failures with advice.
 
 use milena_protocol::records::Compression;
 use milena_protocol::{NodeId, PartitionIndex};
@@ -8,35 +8,35 @@ use crate::fixture::{Stage, WRITES, column, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn figures_moves_and_failures_of_other_brokers_are_shown() {
-    let mut stage = Stage::open(3, &[WRITES]);
+    let mut fixture = Stage::open(3, &[WRITES]);
     for (topic, replicas) in [("away", 1), ("orders", 3), ("moving", 1)] {
-        stage.topic(topic, 1, replicas).await;
+        fixture.topic(topic, 1, replicas).await;
     }
-    let (admin, visitor) = (stage.admin.clone(), &stage.visitor);
+    let (admin, console) = (fixture.admin.clone(), &fixture.visitor);
     let move_to = async |topic: &str, broker| {
-        let wanted = [((topic.to_owned(), PartitionIndex(0)), vec![NodeId(broker)])].into();
-        assert!(admin.alter_reassignments(&wanted).await.unwrap().values().all(Result::is_ok));
+        let assignments = [((topic.to_owned(), PartitionIndex(0)), vec![NodeId(broker)])].into();
+        assert!(admin.alter_reassignments(&assignments).await.unwrap().values().all(Result::is_ok));
     };
     move_to("away", 3).await;
     move_to("moving", 2).await;
-    visitor.data_with("moves", |page| page["count"] == 0);
-    stage.write(Compression::None, (0..100).map(|_| record("away", "k", "x".repeat(100)))).await;
+    console.data_with("moves", |page| page["count"] == 0);
+    fixture.write(Compression::None, (0..100).map(|_| record("away", "k", "x".repeat(100)))).await;
     for (group, offset) in [("a", 90), ("b", 10), ("c", 50)] {
-        stage.commit(group, "away", offset).await;
+        fixture.commit(group, "away", offset).await;
     }
-    visitor.change("configuration", &json!({"topic": "orders", "key": "min.insync.replicas", "value": 3}));
-    visitor.data_with("groups?sort=lag", |page| column(&page["groups"], "/lag") == [90, 50, 10]);
-    let largest = &visitor.data("topics?sort=size")["topics"][0];
+    console.change("configuration", &json!({"topic": "orders", "key": "min.insync.replicas", "value": 3}));
+    console.data_with("groups?sort=lag", |page| column(&page["groups"], "/lag") == [90, 50, 10]);
+    let largest = &console.data("topics?sort=size")["topics"][0];
     assert!(largest["name"] == "away" && largest["size_bytes"].as_u64() > Some(10_000), "{largest}");
-    assert_eq!(visitor.data("group?id=b")["charts"][0]["points"][0][1], 90.0);
-    assert_eq!(column(&visitor.data("")["quorum"], "/id").len(), 3);
-    visitor.data_with("topics?sort=rate", |page| {
-        visitor.change("produce", &json!({"topic": "orders"}));
+    assert_eq!(console.data("group?id=b")["charts"][0]["points"][0][1], 90.0);
+    assert_eq!(column(&console.data("")["quorum"], "/id").len(), 3);
+    console.data_with("topics?sort=rate", |page| {
+        console.change("produce", &json!({"topic": "orders"}));
         page["topics"][0]["name"] == "orders" && page["topics"][0]["records_per_second"].as_f64() > Some(0.0)
     });
-    assert_eq!(visitor.data("topic?name=orders")["rate"]["title"], "Records a second");
+    assert_eq!(console.data("topic?name=orders")["rate"]["title"], "Records a second");
 
-    stage.cluster.kill(3);
+    fixture.cluster.kill(3);
     let expected = [
         "Clients cannot use 1 partition",
         "all records: 3.",
@@ -44,15 +44,15 @@ async fn figures_moves_and_failures_of_other_brokers_are_shown() {
         "Broker 3 is down",
         "Broker 3 is out of sync",
     ];
-    visitor.data_with("", |page| expected.iter().all(|text| page["problems"].to_string().contains(text)));
-    assert_eq!(visitor.data("records?topic=away")["offline_partitions"], json!([0]));
-    assert_eq!(visitor.get("export?topic=away").status, 503);
+    console.data_with("", |page| expected.iter().all(|text| page["problems"].to_string().contains(text)));
+    assert_eq!(console.data("records?topic=away")["offline_partitions"], json!([0]));
+    assert_eq!(console.get("export?topic=away").status, 503);
     move_to("moving", 3).await;
-    visitor.data_with("moves", |page| {
+    console.data_with("moves", |page| {
         page["moves"][0]["adding"] == json!([3]) && page["moves"][0]["removing"] == json!([2])
     });
 
-    stage.cluster.kill(2);
-    visitor.data_with("", |page| page["problems"][0]["what"] == "No active controller answers.");
-    assert_eq!(visitor.data("topics?search=ORD")["count"], 1);
+    fixture.cluster.kill(2);
+    console.data_with("", |page| page["problems"][0]["what"] == "No active controller answers.");
+    assert_eq!(console.data("topics?search=ORD")["count"], 1);
 }

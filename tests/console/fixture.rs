@@ -1,4 +1,4 @@
-//! Brokers of which the first has a console, and a visitor of that console.
+//! Test fixture: a cluster whose first broker serves the console, and an HTTP client for that console.
 
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ pub(crate) const WRITES: (&str, &str) = ("MILENA_CONSOLE_WRITES", "true");
 
 pub(crate) struct Stage {
     pub(crate) cluster: TestCluster,
-    /// A super user.
+    /// An admin client with super user permissions.
     pub(crate) admin: Arc<Admin>,
-    /// Without a login.
+    /// A console client without credentials.
     pub(crate) visitor: Visitor,
 }
 
@@ -32,19 +32,20 @@ pub(crate) struct Visitor {
 }
 
 impl Stage {
-    /// Brokers whose clients need no login.
+    /// Starts brokers without authentication.
     pub(crate) fn open(brokers: usize, variables: &[(&str, &str)]) -> Self {
         Self::launch(prepare(brokers), variables)
     }
 
-    /// One broker with further settings, whose clients need no login.
+    /// Starts one broker with additional settings and without authentication.
     pub(crate) fn configured(settings: &[(&str, &str)]) -> Self {
         let mut cluster = prepare(1);
         cluster.configure(1, settings).unwrap();
         Self::launch(cluster, &[])
     }
 
-    /// One broker with rules, and a listener for the users `alice` and `root`, a super user. Their password is `secret`.
+    /// Starts one broker that enforces ACLs, with a SASL listener for the user `alice` and the super user `root`. Both have the
+    /// password `secret`.
     pub(crate) fn closed(protocol: &str, settings: &[(&str, &str)], variables: &[(&str, &str)]) -> Self {
         let mut cluster = prepare(1);
         let advertised =
@@ -69,7 +70,7 @@ impl Stage {
         cluster.launch_with(1, &[&[("MILENA_CONSOLE_LISTEN", &*address)], variables].concat()).unwrap();
         (2..).take(cluster.nodes().len() - 1).for_each(|id| cluster.launch(id).unwrap());
         cluster.await_all();
-        eventually("a word about the console", PATIENCE, || {
+        eventually("a log line about the console", PATIENCE, || {
             cluster.node(1).lines().into_iter().find(|line| line.contains(" console"))
         });
         let admin = Arc::new(Admin::new([cluster.node(1).bootstrap()], Options::default()));
@@ -126,12 +127,12 @@ impl Stage {
             key_type: 1,
             ..Default::default()
         };
-        let given = eventually("a producer id", PATIENCE, || {
+        let init_response = eventually("a producer id", PATIENCE, || {
             node.ask(3, &find).unwrap();
             Some(node.ask(5, &transactional::init(id, 900_000)).unwrap())
-                .filter(|answer| answer.error_code == 0)
+                .filter(|response| response.error_code == 0)
         });
-        let producer = (ProducerId(given.producer_id), ProducerEpoch(given.producer_epoch));
+        let producer = (ProducerId(init_response.producer_id), ProducerEpoch(init_response.producer_epoch));
         let written = node.ask(12, &transactional::produce(id, topic, producer, 0)).unwrap();
         assert_eq!(written.responses[0].partition_responses[0].error_code, 0);
         producer
@@ -152,14 +153,14 @@ fn prepare(brokers: usize) -> TestCluster {
 }
 
 impl Visitor {
-    /// The same visitor with one more header.
+    /// Returns a copy of this client that sends one more header.
     pub(crate) fn with(&self, header: &str) -> Self {
         Self { address: self.address.clone(), headers: format!("{header}\r\n{}", self.headers) }
     }
 
-    /// `login` is `user:password`.
-    pub(crate) fn logged_in(&self, login: &str) -> Self {
-        self.with(&format!("Authorization: Basic {}", BASE64_STANDARD.encode(login)))
+    /// Returns a copy of this client that uses Basic authentication. `credentials` is `user:password`.
+    pub(crate) fn logged_in(&self, credentials: &str) -> Self {
+        self.with(&format!("Authorization: Basic {}", BASE64_STANDARD.encode(credentials)))
     }
 
     pub(crate) fn ask(&self, call: &str, body: impl AsRef<[u8]>) -> Answer {
@@ -183,18 +184,18 @@ impl Visitor {
         self.data(json_of(path, &self.post(path, fields))["see"].as_str().unwrap())
     }
 
-    /// Waits for figures of a survey.
+    /// Polls the page until `holds` is true, because statistics are collected in the background.
     pub(crate) fn data_with(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let found = milena_tests::within(PATIENCE * 3, || {
             serde_json::from_str(&self.get(path).body).ok().filter(&holds)
         });
-        found.unwrap_or_else(|| panic!("{path} stays {:?}", self.get(path)))
+        found.unwrap_or_else(|| panic!("timed out waiting for {path}; last response: {:?}", self.get(path)))
     }
 }
 
-fn json_of(path: &str, answer: &Answer) -> Value {
-    assert_eq!(answer.status, 200, "{path}: {answer:?}");
-    serde_json::from_str(&answer.body).unwrap()
+fn json_of(path: &str, response: &Answer) -> Value {
+    assert_eq!(response.status, 200, "{path}: {response:?}");
+    serde_json::from_str(&response.body).unwrap()
 }
 
 pub(crate) fn record(topic: &str, key: &str, value: impl Into<Bytes>) -> ProducerRecord {
@@ -206,7 +207,7 @@ pub(crate) fn record(topic: &str, key: &str, value: impl Into<Bytes>) -> Produce
     }
 }
 
-/// One member of each row, by a JSON pointer.
+/// Returns the value at the JSON pointer in each row.
 pub(crate) fn column(rows: &Value, pointer: &str) -> Vec<Value> {
     rows.as_array().unwrap().iter().map(|row| row.pointer(pointer).unwrap().clone()).collect()
 }

@@ -1,4 +1,5 @@
-//! Consumer groups and share groups: epochs, partitions on their way, and the records that members hold.
+//! Tests the pages of consumer groups and share groups: epochs, partitions being reassigned, and records that members have
+//! acquired.
 
 use milena_client::{AcknowledgeType, ShareConsumer};
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
@@ -10,9 +11,9 @@ use crate::fixture::{Stage, WRITES, column, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partition_on_its_way_to_another_member_is_shown() {
-    let stage = Stage::open(1, &[]);
-    stage.topic("orders", 2, 1).await;
-    stage.commit("readers", "orders", 0).await;
+    let fixture = Stage::open(1, &[]);
+    fixture.topic("orders", 2, 1).await;
+    fixture.commit("readers", "orders", 0).await;
     let join = |member: &str| {
         let request = ConsumerGroupHeartbeatRequest {
             group_id: "readers".into(),
@@ -22,49 +23,49 @@ async fn partition_on_its_way_to_another_member_is_shown() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        stage.cluster.node(1).ask(1, &request).unwrap().error_code == 0
+        fixture.cluster.node(1).ask(1, &request).unwrap().error_code == 0
     };
     assert!(join("a"));
     let page =
-        stage.visitor.data_with("group?id=readers", |page| join("<b>") && page["state"] == "Reconciling");
+        fixture.visitor.data_with("group?id=readers", |page| join("<b>") && page["state"] == "Reconciling");
     assert_eq!(
         (&page["kind"], column(&page["members"], "/epoch")),
         (&json!("consumer"), vec![json!(3), json!(2)])
     );
     assert_eq!(column(&page["partitions"], "/next_member"), [json!(null), json!("<b>")]);
     let html =
-        milena_tests::http::ask(&stage.visitor.address, "GET /group?id=readers", "", b"").unwrap().body;
+        milena_tests::http::ask(&fixture.visitor.address, "GET /group?id=readers", "", b"").unwrap().body;
     assert!(html.contains("moves to <code>&lt;b&gt;</code>"), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_a_share_group_are_counted_and_its_start_is_reset() {
     use AcknowledgeType::{Accept, Reject, Release};
-    let stage = Stage::open(1, &[WRITES]);
-    stage.topic("jobs", 1, 1).await;
-    stage.write(Compression::None, (0..10).map(|_| record("jobs", "k", "v"))).await;
-    stage
+    let fixture = Stage::open(1, &[WRITES]);
+    fixture.topic("jobs", 1, 1).await;
+    fixture.write(Compression::None, (0..10).map(|_| record("jobs", "k", "v"))).await;
+    fixture
         .admin
         .alter_share_group_offsets("workers", &[(("jobs".to_owned(), PartitionIndex(0)), 0)].into())
         .await
         .unwrap();
-    let mut member = ShareConsumer::new(stage.admin.clone(), "workers", Uuid::from_u128(1), "jobs");
+    let mut member = ShareConsumer::new(fixture.admin.clone(), "workers", Uuid::from_u128(1), "jobs");
     let mut polled = Vec::new();
     while polled.is_empty() {
         polled = member.poll(8).await.unwrap();
     }
     member.acknowledge(&polled[0], &[Accept, Release, Release, Reject]).await.unwrap();
-    let partition = &stage.visitor.data("group?id=workers")["partitions"][0];
+    let partition = &fixture.visitor.data("group?id=workers")["partitions"][0];
     assert_eq!(
         ["committed", "lag", "held", "released", "given_up"].map(|field| partition[field].clone()),
         [1, 8, 4, 2, 1]
     );
-    let (_, metrics) = stage.cluster.node(1).page("/metrics").unwrap();
+    let (_, metrics) = fixture.cluster.node(1).page("/metrics").unwrap();
     assert!(
         metrics.contains(r#"milena_share_held_records{group="workers",topic="jobs",partition="0"} 4"#),
         "{metrics}"
     );
     member.close().await.unwrap();
-    stage.visitor.change("reset", &json!({"id": "workers", "offsets": "jobs:0:7"}));
-    stage.visitor.data_with("groups", |page| column(&page["groups"], "/lag") == [3]);
+    fixture.visitor.change("reset", &json!({"id": "workers", "offsets": "jobs:0:7"}));
+    fixture.visitor.data_with("groups", |page| column(&page["groups"], "/lag") == [3]);
 }

@@ -1,5 +1,5 @@
-// What people do with the console, in Chromium, behind a proxy with a prefix. Scripts are off unless a journey needs them.
-// `browser.rs` has the broker and its data.
+// User journeys through the console in Chromium, behind a proxy with a path prefix. JavaScript is off unless a journey needs it.
+// `browser.rs` starts the broker and creates its data.
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { readFile } from "node:fs/promises";
@@ -16,9 +16,9 @@ const executablePath = CHROMIUM ?? execSync("command -v chromium").toString().tr
 const browser = await load("playwright-core").chromium.launch({ executablePath });
 after(() => browser.close());
 
-/** A person in front of one tab. Buttons and links are used by the keyboard. */
+/** A user with one browser tab. Buttons and links are operated with the keyboard. */
 class Person {
-  /** Opens `path`, and logs in on the way. @param {string} path */
+  /** Opens `path` and logs in when redirected. @param {string} path */
   static async at(path, { user = "root", ...options } = {}) {
     const person = new Person();
     person.page = await browser.newPage({ baseURL, javaScriptEnabled: false, ...options });
@@ -49,7 +49,7 @@ class Person {
     return download.path();
   }
 
-  /** @param {number} number from 1 on @returns {Promise<string[]>} that column of the first table */
+  /** @param {number} number column number, starting at 1 @returns {Promise<string[]>} that column of the first table */
   column(number) {
     return this.page.locator("table").first().locator(`td:nth-child(${number})`).allTextContents();
   }
@@ -153,7 +153,7 @@ test("the records of a search are exported and imported", async () => {
   assert.equal((await root.column(5)).filter((value) => value.includes("wipers")).length, 40);
 });
 
-test("records are decoded without a setting, and one click changes how", async () => {
+test("record formats are detected, and one click selects another format", async () => {
   await root.page.goto("records?topic=encoded&from=oldest");
   await root.sees('{"a":27,"b":"foo"}', "avro", '{"c":{"a":150}}', '{"2":"testing"}', "Schema 3", "fffe");
   await root.follow("3");
@@ -163,7 +163,7 @@ test("records are decoded without a setting, and one click changes how", async (
   await root.sees('"group":"billing"', '"offset":30');
 });
 
-test("a new user gets a password, a rule and a quota, and loses the rule", async () => {
+test("a new user gets a password, an ACL and a quota, and loses the ACL", async () => {
   await root.follow("Users");
   await root.submit("Set the password", { User: "bob", Password: "secret" });
   await root.follow("Quotas");
@@ -204,7 +204,7 @@ test("markup, formulas and control characters stay text, even without the conten
   assert.equal(await readFile(await person.download("Download the value"), "utf8"), MARKUP);
 });
 
-test("a foreign page in the same browser neither reads nor changes anything", async () => {
+test("another site in the same browser neither reads nor changes anything", async () => {
   const person = await Person.at("", { javaScriptEnabled: true });
   await person.page.goto(await foreignSite());
   const outcomes = await person.page.evaluate(async (base) => {

@@ -1,6 +1,6 @@
-//! The console of a broker: its pages over HTTP, and what people do with them in a real browser.
+//! Tests of a broker's console: its pages over HTTP, and user journeys in a real browser.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod browser;
 mod cluster;

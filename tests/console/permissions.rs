@@ -1,4 +1,5 @@
-//! Every request has the rights of its visitor, and no more: by password, by access token, over TLS, and without a login.
+//! Tests that every request has exactly its user's permissions: with a password, with an access token, over TLS, and without
+//! authentication.
 
 use milena_protocol::records::Compression;
 use milena_tests::ca::{Authority, Format};
@@ -8,9 +9,9 @@ use tempfile::TempDir;
 
 use crate::fixture::{Stage, WRITES, column, record};
 
-/// Every change, with fields that a super user would get through.
+/// Returns every change request, with fields that succeed for a super user.
 fn changes() -> Vec<(&'static str, Value)> {
-    let rule = json!({"principal": "User:bob", "operation": "all", "name": "*"});
+    let acl = json!({"principal": "User:bob", "operation": "all", "name": "*"});
     vec![
         ("create-topic", json!({"name": "new"})),
         ("grow-topic", json!({"name": "orders", "partitions": 2})),
@@ -24,24 +25,24 @@ fn changes() -> Vec<(&'static str, Value)> {
         ("delete-topic", json!({"name": "orders", "confirm": "orders"})),
         ("users", json!({"name": "bob", "password": "x"})),
         ("delete-user", json!({"name": "bob"})),
-        ("rules", rule.clone()),
-        ("delete-rule", rule),
+        ("rules", acl.clone()),
+        ("delete-rule", acl),
         ("quotas", json!({"user": "<default>", "limit": 1_000_000})),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_sees_and_changes_only_what_the_rules_allow() {
-    let stage = Stage::closed("SASL_PLAINTEXT", &[], &[]);
+    let fixture = Stage::closed("SASL_PLAINTEXT", &[], &[]);
     for topic in ["orders", "secrets"] {
-        stage.topic(topic, 1, 1).await;
-        // So large that pages read it in place, and no broker judges a fetch.
-        stage.write(Compression::None, [record(topic, "k", "x".repeat(1 << 20))]).await;
-        stage.commit("shop", topic, 0).await;
-        stage.commit("secret-service", topic, 0).await;
+        fixture.topic(topic, 1, 1).await;
+        // The record is so large that pages read it from the local file, so no broker authorizes a fetch.
+        fixture.write(Compression::None, [record(topic, "k", "x".repeat(1 << 20))]).await;
+        fixture.commit("shop", topic, 0).await;
+        fixture.commit("secret-service", topic, 0).await;
     }
-    stage.begin("secret-payer", "secrets");
-    let (root, alice) = (stage.visitor.logged_in("root:secret"), stage.visitor.logged_in("alice:secret"));
+    fixture.begin("secret-payer", "secrets");
+    let (root, alice) = (fixture.visitor.logged_in("root:secret"), fixture.visitor.logged_in("alice:secret"));
     for (operation, resource, name) in [("read", "topic", "orders"), ("describe", "group", "shop")] {
         root.change(
             "rules",
@@ -53,7 +54,7 @@ async fn a_user_sees_and_changes_only_what_the_rules_allow() {
     for page in ["topics", "groups", "group?id=shop", "reset?id=shop", "topic?name=orders", "transactions"] {
         assert!(root.data(page).to_string().contains("secret"), "{page}");
         assert!(!alice.data(page).to_string().contains("secret"), "{page}");
-        assert_eq!(stage.visitor.get(page).status, 401, "{page}");
+        assert_eq!(fixture.visitor.get(page).status, 401, "{page}");
     }
     assert_eq!(column(&alice.data("groups")["groups"], "/lag"), [1]);
     assert_eq!((&alice.data("")["topics"], &alice.data("")["charts"]), (&json!(1), &json!([])));
@@ -67,7 +68,7 @@ async fn a_user_sees_and_changes_only_what_the_rules_allow() {
     }
     for (change, fields) in changes() {
         assert_eq!(
-            (stage.visitor.post(change, &fields).status, alice.post(change, &fields).status),
+            (fixture.visitor.post(change, &fields).status, alice.post(change, &fields).status),
             (401, 403),
             "{change}"
         );
@@ -77,26 +78,26 @@ async fn a_user_sees_and_changes_only_what_the_rules_allow() {
 
 #[test]
 fn a_session_ends_with_its_logout_or_its_password() {
-    let stage = Stage::closed("SASL_PLAINTEXT", &[], &[]);
-    assert_eq!(stage.visitor.ask("POST /login", "user=alice&password=wrong").status, 401);
+    let fixture = Stage::closed("SASL_PLAINTEXT", &[], &[]);
+    assert_eq!(fixture.visitor.ask("POST /login", "user=alice&password=wrong").status, 401);
     let [leaving, staying] = [(); 2].map(|()| {
-        let head = stage.visitor.ask("POST /login", "user=alice&password=secret").head;
-        stage.visitor.with(&format!(
+        let head = fixture.visitor.ask("POST /login", "user=alice&password=secret").head;
+        fixture.visitor.with(&format!(
             "Cookie: {}",
             head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap()
         ))
     });
     leaving.ask("POST /logout", "");
     assert_eq!((leaving.get("topics").status, staying.get("topics").status), (401, 200));
-    stage.visitor.logged_in("root:secret").change("users", &json!({"name": "alice", "password": "another"}));
+    fixture.visitor.logged_in("root:secret").change("users", &json!({"name": "alice", "password": "another"}));
     assert_eq!(staying.get("topics").status, 401);
 }
 
 #[test]
 fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
-    let (folder, provider) = (TempDir::new().unwrap(), IdentityProvider::start().unwrap());
+    let (dir, provider) = (TempDir::new().unwrap(), IdentityProvider::start().unwrap());
     let issued = Authority::new("test").unwrap().issue("root", &["localhost"]).unwrap();
-    let store = issued.key_store(folder.path(), "broker", Format::Pem).unwrap();
+    let store = issued.key_store(dir.path(), "broker", Format::Pem).unwrap();
     let keys = [("ssl.keystore.location", store.to_str().unwrap()), ("ssl.keystore.type", "PEM")];
     let url = provider.keys_url();
     let tokens = [
@@ -104,10 +105,10 @@ fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
         ("sasl.oauthbearer.jwks.endpoint.url", &*url),
         ("sasl.oauthbearer.expected.audience", milena_tests::identity::AUDIENCE),
     ];
-    let stage = Stage::closed("SASL_SSL", &[&keys[..], &tokens].concat(), &[]);
-    assert_eq!(stage.visitor.logged_in("root:secret").get("configuration").status, 200);
+    let fixture = Stage::closed("SASL_SSL", &[&keys[..], &tokens].concat(), &[]);
+    assert_eq!(fixture.visitor.logged_in("root:secret").get("configuration").status, 200);
     let status = |claims: Value| {
-        stage
+        fixture
             .visitor
             .with(&format!("Authorization: Bearer {}", provider.token(&claims).unwrap()))
             .get("configuration")
@@ -118,37 +119,37 @@ fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
         [200, 403, 401]
     );
 
-    let stage = Stage::closed("SSL", &[&keys[..], &[("ssl.client.auth", "required")]].concat(), &[]);
+    let fixture = Stage::closed("SSL", &[&keys[..], &[("ssl.client.auth", "required")]].concat(), &[]);
     assert!(
-        stage
+        fixture
             .cluster
             .node(1)
             .lines()
             .iter()
             .any(|line| line.contains("no console: this broker asks for certificates"))
     );
-    assert!(std::net::TcpStream::connect(&stage.visitor.address).is_err());
+    assert!(std::net::TcpStream::connect(&fixture.visitor.address).is_err());
 }
 
 #[test]
 fn without_logins_the_console_only_reads_unless_it_is_allowed_more() {
-    let stage = Stage::open(1, &[]);
+    let fixture = Stage::open(1, &[]);
     for (change, fields) in changes() {
-        let answer = stage.visitor.post(change, &fields);
+        let response = fixture.visitor.post(change, &fields);
         assert!(
-            answer.status == 403 && answer.body.contains("MILENA_CONSOLE_WRITES"),
-            "{change}: {answer:?}"
+            response.status == 403 && response.body.contains("MILENA_CONSOLE_WRITES"),
+            "{change}: {response:?}"
         );
     }
 }
 
 #[test]
 fn each_guard_stops_a_foreign_request_by_itself() {
-    let stage = Stage::open(1, &[WRITES, ("MILENA_CONSOLE_HOSTS", "kafka.example")]);
-    let visitor = &stage.visitor;
+    let fixture = Stage::open(1, &[WRITES, ("MILENA_CONSOLE_HOSTS", "kafka.example")]);
+    let console = &fixture.visitor;
     assert_eq!(
         ["other", "kafka"]
-            .map(|name| visitor.with(&format!("Host: {name}.example")).ask("GET /topics", "").status),
+            .map(|name| console.with(&format!("Host: {name}.example")).ask("GET /topics", "").status),
         [403, 200]
     );
     for header in [
@@ -158,20 +159,20 @@ fn each_guard_stops_a_foreign_request_by_itself() {
         "Origin: null",
     ] {
         assert_eq!(
-            visitor.with(header).post("create-topic", &json!({"name": "new"})).status,
+            console.with(header).post("create-topic", &json!({"name": "new"})).status,
             403,
             "{header}"
         );
     }
     for kind in ["application/x-www-form-urlencoded", "text/plain; application/json"] {
         assert_eq!(
-            visitor
+            console
                 .with(&format!("Content-Type: {kind}"))
                 .ask("POST /create-topic", "name=new&token=")
                 .status,
             403
         );
     }
-    assert_eq!(visitor.data("create-topic?name=new")["partitions"], "1");
-    assert_eq!(visitor.data("topics")["count"], 0);
+    assert_eq!(console.data("create-topic?name=new")["partitions"], "1");
+    assert_eq!(console.data("topics")["count"], 0);
 }

@@ -1,4 +1,4 @@
-// The servers around the console in the browser's journeys: a proxy, a schema registry, and a foreign site.
+// Helper servers for the browser journeys: a proxy, a schema registry, and a third-party site.
 import { createServer, request } from "node:http";
 
 const PREFIX = "/tools/kafka";
@@ -16,7 +16,7 @@ const SCHEMAS = {
 
 /**
  * @param {import("node:http").RequestListener} handle
- * @returns {Promise<string>} the URL of a server that ends with this process
+ * @returns {Promise<string>} the URL of a server that stops with this process
  */
 function serve(handle, port = 0) {
   const server = createServer(handle).unref();
@@ -24,7 +24,7 @@ function serve(handle, port = 0) {
 }
 
 /**
- * Serves the console below a path, and nothing beside it, as an ingress does.
+ * Serves the console only under a path prefix, as an ingress does.
  * @param {string} address of the console
  */
 export async function proxy(address) {
@@ -47,7 +47,7 @@ export function registry(port) {
   }, port);
 }
 
-/** Another port of the same host is the hardest case: the browser sends the console's cookie along. */
+/** Serves a third-party site. Another port on the same host is the hardest case, because the browser still sends the cookie. */
 export function foreignSite() {
   return serve((_, answer) => answer.writeHead(200, { "content-type": "text/html" }).end("<title>foreign</title>"));
 }

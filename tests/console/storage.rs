@@ -1,4 +1,4 @@
-//! The overview and the page of a topic name the replicas that do not serve or cannot append.
+//! Tests that the overview and topic pages report replicas that cannot serve reads or cannot append.
 
 use std::fs;
 
@@ -9,39 +9,39 @@ use tempfile::TempDir;
 
 use crate::fixture::{Stage, Visitor};
 
-fn await_problem(visitor: &Visitor, text: &str, is_shown: bool) {
-    visitor.data_with("", |page| page["problems"].to_string().contains(text) == is_shown);
+fn await_problem(console: &Visitor, text: &str, is_shown: bool) {
+    console.data_with("", |page| page["problems"].to_string().contains(text) == is_shown);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_that_another_broker_cannot_open_is_named() {
-    let stage = Stage::open(2, &[]);
-    let obstacle = stage.cluster.node(2).folder().join("data/orders-0");
+    let fixture = Stage::open(2, &[]);
+    let obstacle = fixture.cluster.node(2).folder().join("data/orders-0");
     fs::write(&obstacle, "not a directory").unwrap();
-    stage.topic("orders", 2, 2).await;
+    fixture.topic("orders", 2, 2).await;
     let text = "Broker 2 cannot open or write the log of orders-0.";
-    await_problem(&stage.visitor, text, true);
-    let partitions = &stage.visitor.data("topic?name=orders")["partitions"];
+    await_problem(&fixture.visitor, text, true);
+    let partitions = &fixture.visitor.data("topic?name=orders")["partitions"];
     assert_eq!(partitions[0]["unavailable"], json!([{"broker": 2, "reason": "closed"}]));
     assert_eq!(partitions[1]["unavailable"], json!([]));
-    assert!(stage.visitor.ask("GET /topic?name=orders", "").body.contains(text));
+    assert!(fixture.visitor.ask("GET /topic?name=orders", "").body.contains(text));
 
     fs::remove_file(&obstacle).unwrap();
-    await_problem(&stage.visitor, text, false);
+    await_problem(&fixture.visitor, text, false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sole_replica_that_cannot_create_its_log_is_named() {
-    let stage = Stage::open(1, &[]);
-    let obstacle = stage.cluster.node(1).folder().join("data/orders-0");
+    let fixture = Stage::open(1, &[]);
+    let obstacle = fixture.cluster.node(1).folder().join("data/orders-0");
     fs::write(&obstacle, "not a directory").unwrap();
-    stage.topic("orders", 2, 1).await;
+    fixture.topic("orders", 2, 1).await;
     let text = "Broker 1 cannot open or write the log of orders-0.";
-    await_problem(&stage.visitor, text, true);
-    assert_eq!(stage.visitor.data("topic?name=orders")["partitions"][1]["unavailable"], json!([]));
+    await_problem(&fixture.visitor, text, true);
+    assert_eq!(fixture.visitor.data("topic?name=orders")["partitions"][1]["unavailable"], json!([]));
 
     fs::remove_file(&obstacle).unwrap();
-    await_problem(&stage.visitor, text, false);
+    await_problem(&fixture.visitor, text, false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,19 +49,19 @@ async fn sole_replica_on_a_full_disk_is_named() {
     let mount_point = TempDir::with_prefix("milena-disk-").unwrap();
     let disk = SmallDisk::mount(mount_point.path(), 16 << 20);
     let log_dirs = mount_point.path().join("data").display().to_string();
-    let stage =
+    let fixture =
         Stage::configured(&[("log.dirs", log_dirs.as_str()), ("metadata.log.dir", "{directory}/metadata")]);
-    stage.topic("orders", 1, 1).await;
+    fixture.topic("orders", 1, 1).await;
     let values = ["x".repeat(100_000)];
-    stage.cluster.append(("orders", 0), &values);
+    fixture.cluster.append(("orders", 0), &values);
     disk.fill();
-    let rejected = stage.cluster.node(1).append(("orders", 0), &values).unwrap();
+    let rejected = fixture.cluster.node(1).append(("orders", 0), &values).unwrap();
     assert_eq!(rejected, Err(ErrorCode::KafkaStorageError));
     let text = "Broker 1 cannot append to orders-0: its disk is full.";
-    await_problem(&stage.visitor, text, true);
-    let partitions = &stage.visitor.data("topic?name=orders")["partitions"];
+    await_problem(&fixture.visitor, text, true);
+    let partitions = &fixture.visitor.data("topic?name=orders")["partitions"];
     assert_eq!(partitions[0]["unavailable"], json!([{"broker": 1, "reason": "directory_full"}]));
 
     disk.free();
-    await_problem(&stage.visitor, text, false);
+    await_problem(&fixture.visitor, text, false);
 }

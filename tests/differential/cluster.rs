@@ -1,4 +1,4 @@
-//! What a client asks of the cluster as a whole.
+//! Random requests that concern the whole cluster.
 
 use milena_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
@@ -22,13 +22,13 @@ const FEATURES: &[&str] = &[
     "streams.version",
 ];
 
-/// Asks which versions are served, and which features there are.
-pub(crate) fn api_versions(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| ApiVersionsRequest {
-        client_software_name: dice.mostly(&["harness", "a.b-c"], &["", "no name", "-x"]).into(),
-        client_software_version: dice.mostly(&["1", "4.3.1"], &["", "1 2", "."]).into(),
+/// Requests the supported API versions and features.
+pub(crate) fn api_versions(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| ApiVersionsRequest {
+        client_software_name: random.mostly(&["harness", "a.b-c"], &["", "no name", "-x"]).into(),
+        client_software_version: random.mostly(&["1", "4.3.1"], &["", "1 2", "."]).into(),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         response.finalized_features_epoch = response.finalized_features_epoch.min(0);
         response.api_keys.sort_by_key(|api| api.api_key);
         response.supported_features.sort_by(|a, b| a.name.cmp(&b.name));
@@ -36,45 +36,45 @@ pub(crate) fn api_versions(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-/// Asks whether feature levels could be changed.
-pub(crate) fn update_features(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let version = dice.of(&[1, 2]);
-    let make = |dice: &mut Dice, _: &Side| UpdateFeaturesRequest {
+/// Validates changes of feature levels without applying them.
+pub(crate) fn update_features(lockstep: &mut Lockstep, random: &mut Dice) {
+    let version = random.of(&[1, 2]);
+    let make = |random: &mut Dice, _: &Side| UpdateFeaturesRequest {
         timeout_ms: 30_000,
-        feature_updates: dice.several(2, |dice| FeatureUpdateKey {
-            feature: dice.mostly(FEATURES, &["", "no.such.feature", "käse"]).into(),
-            max_version_level: dice.mostly(&[0, 1, 29, 30], &[-1, 2, 31, i16::MAX, i16::MIN]),
+        feature_updates: random.several(2, |random| FeatureUpdateKey {
+            feature: random.mostly(FEATURES, &["", "no.such.feature", "käse"]).into(),
+            max_version_level: random.mostly(&[0, 1, 29, 30], &[-1, 2, 31, i16::MAX, i16::MIN]),
             allow_downgrade: false,
-            upgrade_type: dice.mostly(&[1, 2, 3], &[0, 4, -1]),
+            upgrade_type: random.mostly(&[1, 2, 3], &[0, 4, -1]),
         }),
         validate_only: true,
     };
-    lockstep.ask_at((version, Effect::Reads), dice, make, |_, response| {
+    lockstep.ask_at((version, Effect::Reads), random, make, |_, response| {
         response.results.sort_by(|a, b| a.feature.cmp(&b.feature));
     });
 }
 
 /// Describes the cluster.
-pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeClusterRequest {
-        include_cluster_authorized_operations: dice.percent(50),
-        endpoint_type: dice.mostly(&[1], &[0, 2, 3, -1]),
-        include_fenced_brokers: dice.percent(50),
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeClusterRequest {
+        include_cluster_authorized_operations: random.percent(50),
+        endpoint_type: random.mostly(&[1], &[0, 2, 3, -1]),
+        include_fenced_brokers: random.percent(50),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, _| {});
+    lockstep.ask(random, Effect::Reads, make, |_, _| {});
 }
 
 /// Describes the directories of partitions.
-pub(crate) fn log_dirs(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeLogDirsRequest {
-        topics: dice.percent(80).then(|| {
-            dice.several(3, |dice| DescribableLogDirTopic {
-                topic: topics::name(dice).into(),
-                partitions: dice.several(3, |dice| dice.mostly(&[0, 1, 2], &[-1, 9])),
+pub(crate) fn log_dirs(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeLogDirsRequest {
+        topics: random.percent(80).then(|| {
+            random.several(3, |random| DescribableLogDirTopic {
+                topic: topics::name(random).into(),
+                partitions: random.several(3, |random| random.mostly(&[0, 1, 2], &[-1, 9])),
             })
         }),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         for result in &mut response.results {
             (result.total_bytes, result.usable_bytes) =
                 (result.total_bytes.min(1), result.usable_bytes.min(1));
@@ -87,12 +87,12 @@ pub(crate) fn log_dirs(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-/// Asks where groups are coordinated.
-pub(crate) fn find_coordinator(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| FindCoordinatorRequest {
-        key: dice.mostly(&["group-a", "group-b"], &[""]).into(),
-        key_type: dice.mostly(&[0], &[2, 3, -1]),
-        coordinator_keys: dice.several(3, |dice| dice.mostly(&["group-a", "group-b"], &[""]).into()),
+/// Looks up group coordinators.
+pub(crate) fn find_coordinator(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| FindCoordinatorRequest {
+        key: random.mostly(&["group-a", "group-b"], &[""]).into(),
+        key_type: random.mostly(&[0], &[2, 3, -1]),
+        coordinator_keys: random.several(3, |random| random.mostly(&["group-a", "group-b"], &[""]).into()),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, _| {});
+    lockstep.ask(random, Effect::Reads, make, |_, _| {});
 }

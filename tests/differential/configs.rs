@@ -1,4 +1,5 @@
-//! Configurations of topics, brokers, groups and client metrics: described and changed, with values right and wrong.
+//! Random requests that describe and alter the configs of topics, brokers, groups and client metrics, with valid and invalid
+//! values.
 
 use milena_core::config::{Key, broker, group, topic};
 use milena_protocol::ByteString;
@@ -13,7 +14,7 @@ use crate::side::Side;
 use crate::topics;
 use milena_tests::Dice;
 
-/// Keys of topics, with values that are right for them.
+/// Topic config keys with valid values.
 const TOPIC_ENTRIES: &[(&str, &[&str])] = &[
     ("cleanup.policy", &["delete", "compact", "delete,compact", "compact,delete", "", " delete "]),
     ("compression.type", &["producer", "gzip", "zstd", "uncompressed", "lz4", "snappy"]),
@@ -24,7 +25,7 @@ const TOPIC_ENTRIES: &[(&str, &[&str])] = &[
     ("retention.bytes", &["-1", "1073741824"]),
     ("segment.bytes", &["1048576", "1073741824"]),
     ("segment.ms", &["604800000", "1"]),
-    // With an index of 4 bytes a partition of Apache Kafka never gets its leader.
+    // With an index size of 4 bytes, an Apache Kafka partition never gets a leader.
     ("segment.index.bytes", &["10485760", "4096"]),
     ("flush.messages", &["1", "9223372036854775807"]),
     ("unclean.leader.election.enable", &["true", "false", "TRUE", " false"]),
@@ -37,13 +38,13 @@ const TOPIC_ENTRIES: &[(&str, &[&str])] = &[
     ("leader.replication.throttled.replicas", &["", "*", "0:1,1:1", "none"]),
     ("follower.replication.throttled.replicas", &["*", "0:1"]),
 ];
-/// Keys that topics do not have, and values that are wrong for those they have.
+/// Unusual or unknown topic config keys, and values that are invalid for known keys.
 const ODD_KEYS: &[&str] =
     &["", "no.such.key", "log.retention.ms", "message.format.version", "segment.jitter.ms"];
 const ODD_VALUES: &[&str] =
     &["", "x", "-2", "1.5", "99999999999999999999", " 7 ", "delete,none", "Delete", "0x10"];
 
-/// Values for any key: right for some, wrong for others.
+/// Values to try with any key. Each is valid for some keys and invalid for others.
 const ANY_VALUES: &[&str] = &[
     "0",
     "1",
@@ -89,70 +90,71 @@ const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
-/// A key and its value; none is how a request says null.
+/// A config key and its value. `None` is a null value in the request.
 type Entry = (ByteString, Option<ByteString>);
 
-/// A key of topics and a value for it.
-pub(crate) fn topic_entry(dice: &mut Dice) -> Entry {
-    entry(dice, TOPIC_ENTRIES, ODD_KEYS)
+/// Returns a random topic config entry.
+pub(crate) fn topic_entry(random: &mut Dice) -> Entry {
+    entry(random, TOPIC_ENTRIES, ODD_KEYS)
 }
 
-/// Any key of a table, with a value that is its default or may be anything.
-fn any_entry(dice: &mut Dice, keys: &[&'static Key]) -> Entry {
-    let key = dice.of(keys);
-    let value = key.default.filter(|_| dice.percent(30)).unwrap_or_else(|| dice.of(ANY_VALUES));
+/// Returns a random key from `keys`, with its default or an arbitrary value.
+fn any_entry(random: &mut Dice, keys: &[&'static Key]) -> Entry {
+    let key = random.of(keys);
+    let value = key.default.filter(|_| random.percent(30)).unwrap_or_else(|| random.of(ANY_VALUES));
     (key.name.into(), Some(value.into()))
 }
 
-fn entry(dice: &mut Dice, entries: &[(&str, &[&str])], odd: &[&str]) -> Entry {
-    let (key, values) = dice.of(entries);
-    let key = if dice.percent(8) { dice.of(odd) } else { key };
-    (key.into(), (!dice.percent(4)).then(|| dice.mostly(values, ODD_VALUES).into()))
+fn entry(random: &mut Dice, entries: &[(&str, &[&str])], odd: &[&str]) -> Entry {
+    let (key, values) = random.of(entries);
+    let key = if random.percent(8) { random.of(odd) } else { key };
+    (key.into(), (!random.percent(4)).then(|| random.mostly(values, ODD_VALUES).into()))
 }
 
-/// Type and name of a resource.
-fn resource(dice: &mut Dice) -> (i8, ByteString) {
-    let kind = dice.mostly(
+/// Returns a random resource type and name.
+fn resource(random: &mut Dice) -> (i8, ByteString) {
+    let kind = random.mostly(
         &[TOPIC, TOPIC, TOPIC, BROKER, CLIENT_METRICS, GROUP],
         &[UNKNOWN, 1, 3, 64, -1, BROKER_LOGGER],
     );
     let name = match kind {
-        BROKER | BROKER_LOGGER => dice.mostly(&["1", ""], &["2", "x", "-1", " 1"]),
-        CLIENT_METRICS => dice.mostly(&["metrics-a", "metrics-b"], &["", "käse"]),
-        GROUP => dice.mostly(&["group-a", "group-b"], &[""]),
-        _ => topics::any_name(dice),
+        BROKER | BROKER_LOGGER => random.mostly(&["1", ""], &["2", "x", "-1", " 1"]),
+        CLIENT_METRICS => random.mostly(&["metrics-a", "metrics-b"], &["", "käse"]),
+        GROUP => random.mostly(&["group-a", "group-b"], &[""]),
+        _ => topics::any_name(random),
     };
     (kind, name.into())
 }
 
-/// An entry for a resource. What only validates may name any key; what changes a broker must leave it usable.
-fn entry_of(dice: &mut Dice, kind: i8, validate_only: bool) -> Entry {
-    let any = dice.percent(30);
+/// Returns a random entry for a resource type. A validate-only request may use any key, but a real change must keep the broker
+/// usable.
+fn entry_of(random: &mut Dice, kind: i8, validate_only: bool) -> Entry {
+    let any = random.percent(30);
     match kind {
-        TOPIC if any => any_entry(dice, topic::KEYS),
-        GROUP if any => any_entry(dice, group::KEYS),
-        BROKER if any && validate_only => any_entry(dice, &broker::keys().collect::<Vec<_>>()),
-        BROKER => entry(dice, BROKER_ENTRIES, ODD_BROKER_KEYS),
-        CLIENT_METRICS => entry(dice, CLIENT_METRICS_ENTRIES, &["no.such.key"]),
-        GROUP => entry(dice, GROUP_ENTRIES, &["no.such.key"]),
-        _ => topic_entry(dice),
+        TOPIC if any => any_entry(random, topic::KEYS),
+        GROUP if any => any_entry(random, group::KEYS),
+        BROKER if any && validate_only => any_entry(random, &broker::keys().collect::<Vec<_>>()),
+        BROKER => entry(random, BROKER_ENTRIES, ODD_BROKER_KEYS),
+        CLIENT_METRICS => entry(random, CLIENT_METRICS_ENTRIES, &["no.such.key"]),
+        GROUP => entry(random, GROUP_ENTRIES, &["no.such.key"]),
+        _ => topic_entry(random),
     }
 }
 
 /// Describes configurations.
-pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeConfigsRequest {
-        // What is asked twice we answer once.
-        resources: dice.several(3, |dice| {
-            let (resource_type, resource_name) = resource(dice);
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeConfigsRequest {
+        // Milena describes a duplicate resource only once.
+        resources: random.several(3, |random| {
+            let (resource_type, resource_name) = resource(random);
             let configuration_keys =
-                dice.percent(40).then(|| dice.several(4, |dice| entry_of(dice, resource_type, true).0));
+                random.percent(40).then(|| random.several(4, |random| entry_of(random, resource_type, true).0));
             DescribeConfigsResource { resource_type, resource_name, configuration_keys }
         }),
-        include_synonyms: dice.percent(50),
-        include_documentation: dice.percent(30),
+        include_synonyms: random.percent(50),
+        include_documentation: random.percent(30),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         response
             .results
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));
@@ -163,25 +165,25 @@ pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Changes single keys.
-pub(crate) fn alter(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| {
-        let validate_only = dice.percent(20);
-        let resources = dice.several(2, |dice| {
-            let (resource_type, resource_name) = resource(dice);
-            let configs = dice.several(3, |dice| {
-                let (name, value) = entry_of(dice, resource_type, validate_only);
+pub(crate) fn alter(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| {
+        let validate_only = random.percent(20);
+        let resources = random.several(2, |random| {
+            let (resource_type, resource_name) = resource(random);
+            let configs = random.several(3, |random| {
+                let (name, value) = entry_of(random, resource_type, validate_only);
                 // An unknown operation makes Apache Kafka drop the other changes too.
                 let odd: &[i8] = if validate_only { &[2, 3, 4, -1] } else { &[2, 3] };
-                // Of several faults another may be named first.
+                // With several errors in one resource, the brokers may report different ones first.
                 let odd = if resource_name.is_empty() { &[1][..] } else { odd };
-                let config_operation = dice.mostly(&[0, 0, 1], odd);
+                let config_operation = random.mostly(&[0, 0, 1], odd);
                 incremental_alter_configs::AlterableConfig { name, config_operation, value }
             });
             incremental_alter_configs::AlterConfigsResource { resource_type, resource_name, configs }
         });
         IncrementalAlterConfigsRequest { resources, validate_only }
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
         response
             .responses
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));
@@ -189,34 +191,34 @@ pub(crate) fn alter(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Replaces whole configurations.
-pub(crate) fn replace(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| {
-        let validate_only = dice.percent(20);
-        let resources = dice.several(2, |dice| {
-            let (resource_type, resource_name) = resource(dice);
-            let configs = dice.several(3, |dice| {
-                let (name, value) = entry_of(dice, resource_type, validate_only);
+pub(crate) fn replace(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| {
+        let validate_only = random.percent(20);
+        let resources = random.several(2, |random| {
+            let (resource_type, resource_name) = resource(random);
+            let configs = random.several(3, |random| {
+                let (name, value) = entry_of(random, resource_type, validate_only);
                 alter_configs::AlterableConfig { name, value }
             });
             alter_configs::AlterConfigsResource { resource_type, resource_name, configs }
         });
         AlterConfigsRequest { resources, validate_only }
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
         response
             .responses
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));
     });
 }
 
-/// Lists what has a configuration.
-pub(crate) fn list(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| ListConfigResourcesRequest {
-        resource_types: dice.several(3, |dice| {
-            dice.mostly(&[TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP], &[UNKNOWN, 1, 64, -1])
+/// Lists config resources.
+pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| ListConfigResourcesRequest {
+        resource_types: random.several(3, |random| {
+            random.mostly(&[TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP], &[UNKNOWN, 1, 64, -1])
         }),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         response
             .config_resources
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));

@@ -1,14 +1,15 @@
-//! Where the answers differ on purpose. What a user can notice has its row in docs/coming-from-kafka.md.
+//! Intentional differences between the responses of Kafka and Milena. Each user-visible one has a row in
+//! docs/coming-from-kafka.md.
 //!
-//! A difference explains one situation: which parts of the answers may differ, and how. Whatever else is in the
-//! answers must be the same.
+//! Each difference covers one situation and defines which parts of the responses may differ, and how. Everything else in the
+//! responses must be equal.
 
-/// A request and what both brokers made of it, in common words.
+/// A request and the responses of both brokers, as normalized text.
 pub(crate) struct Exchange {
     pub(crate) api: &'static str,
     pub(crate) version: i16,
     pub(crate) request: String,
-    /// Of Apache Kafka, then of Milena.
+    /// Apache Kafka's response, then Milena's.
     pub(crate) answers: (String, String),
 }
 
@@ -21,22 +22,22 @@ impl Exchange {
         &self.answers.1
     }
 
-    /// Whether the answers are the same.
+    /// Returns true if the responses are equal.
     pub(crate) fn is_same(&self) -> bool {
         self.theirs() == self.ours()
     }
 
-    /// Whether the answers are the same, or differ on purpose.
+    /// Returns true if the responses are equal or differ intentionally.
     pub(crate) fn agrees(&self) -> bool {
         self.is_same() || self.excuse().is_some()
     }
 
-    /// The difference on purpose that explains the answers.
+    /// Returns the description of the intentional difference that explains the responses.
     pub(crate) fn excuse(&self) -> Option<&'static str> {
         DIFFERENCES.iter().find(|(_, covers)| covers(self)).map(|(name, _)| *name)
     }
 
-    /// Whether the answers differ only in structs named `name`, as `may_differ` allows for theirs and ours.
+    /// Returns true if the responses differ only in structs named `name`, and `may_differ` accepts each differing pair.
     fn differs_in(&self, name: &str, may_differ: impl Fn(&str, &str) -> bool) -> bool {
         let (theirs, ours) = (Parts::of(self.theirs(), name), Parts::of(self.ours(), name));
         let mut pairs = theirs.inside.iter().zip(&ours.inside);
@@ -45,15 +46,15 @@ impl Exchange {
             && pairs.all(|(theirs, ours)| theirs == ours || may_differ(theirs, ours))
     }
 
-    /// Whether our answer is theirs without structs named `name` that `may_lack` allows to lack.
+    /// Returns true if Milena's response equals Kafka's except for missing `name` structs that `may_lack` accepts.
     fn lacks(&self, name: &str, may_lack: impl Fn(&str) -> bool) -> bool {
         let (theirs, ours) = (Parts::of(self.theirs(), name), Parts::of(self.ours(), name));
-        let mut told = ours.inside.iter().peekable();
-        let mut is_told = |theirs: &&str| told.next_if(|ours| *ours == theirs).is_some() || may_lack(theirs);
-        theirs.outside == ours.outside && theirs.inside.iter().all(&mut is_told) && told.next().is_none()
+        let mut remaining = ours.inside.iter().peekable();
+        let mut is_accounted_for = |theirs: &&str| remaining.next_if(|ours| *ours == theirs).is_some() || may_lack(theirs);
+        theirs.outside == ours.outside && theirs.inside.iter().all(&mut is_accounted_for) && remaining.next().is_none()
     }
 
-    /// Whether the request has two structs named `name` that begin with the same two fields.
+    /// Returns true if the request has two structs named `name` that begin with the same two fields.
     fn asks_twice(&self, name: &str) -> bool {
         let key = |part: &&str| part.split(", ").take(2).collect::<Vec<_>>().join(", ");
         let mut keys: Vec<String> = Parts::of(&self.request, name).inside.iter().map(key).collect();
@@ -62,7 +63,7 @@ impl Exchange {
     }
 }
 
-/// A text taken apart: the contents of all structs of one name, and the rest.
+/// A text split into the contents of all structs with one name, and the rest.
 struct Parts<'a> {
     outside: String,
     inside: Vec<&'a str>,
@@ -85,14 +86,14 @@ impl<'a> Parts<'a> {
         parts
     }
 
-    /// The text with those structs left out that `is_out` names.
+    /// Returns the text without the structs for which `is_out` is true.
     fn without(&self, is_out: impl Fn(&str) -> bool) -> String {
-        let kept: Vec<&str> = self.inside.iter().copied().filter(|inside| !is_out(inside)).collect();
-        format!("{} {}", self.outside, kept.join(" | "))
+        let retained: Vec<&str> = self.inside.iter().copied().filter(|inside| !is_out(inside)).collect();
+        format!("{} {}", self.outside, retained.join(" | "))
     }
 }
 
-/// Where the brace closes that was opened before `text`.
+/// Returns the position of the brace that closes a brace opened just before `text`.
 fn closing(text: &str) -> usize {
     let mut depth = 1;
     for (at, c) in text.char_indices() {
@@ -108,45 +109,46 @@ fn closing(text: &str) -> usize {
     text.len()
 }
 
-/// A difference on purpose: what differs and why, and which exchanges it explains.
+/// An intentional difference: its description, and a predicate for the exchanges that it explains.
 type Difference = (&'static str, fn(&Exchange) -> bool);
 
 const UNBUILT_FEATURES: &[&str] = &[
     "streams.version",
-    // Only the level of Kafka 4.3.
+    // Milena supports only the level of Kafka 4.3.
     "metadata.version",
 ];
 
-/// What Apache Kafka did not foresee: the API, the part of the answer that says so, and what the request then has.
+/// Inputs for which Apache Kafka returns UNKNOWN_SERVER_ERROR: the API, the response struct with the error, and text that
+/// identifies the request.
 const UNFORESEEN: &[(&str, &str, &[&str])] = &[
-    // Isolation levels that there are not, and negative sizes.
+    // Unknown isolation levels, and negative sizes.
     ("Fetch", "PartitionData", &["isolation_level: 2,", "isolation_level: -1,", "max_bytes: -"]),
     ("ListOffsets", "ListOffsetsPartitionResponse", &["isolation_level: 2,", "isolation_level: -1,"]),
     ("DescribeTopicPartitions", "DescribeTopicPartitionsResponseTopic", &["name: \"\""]),
     // More partitions than one request may add.
     ("CreatePartitions", "CreatePartitionsTopicResult", &["count: 20000,", "count: 2147483647,"]),
-    // Operations that there are not, and what has no name.
+    // Unknown operations, and empty resource names.
     (
         "IncrementalAlterConfigs",
         "AlterConfigsResourceResponse",
         &["config_operation: 4,", "config_operation: -1,", "resource_name: \"\""],
     ),
     ("AlterConfigs", "AlterConfigsResourceResponse", &["resource_name: \"\""]),
-    // A member that has an id but did not join yet comes as a static one.
+    // A member that has a member id but has not joined yet then joins as a static member.
     ("JoinGroup", "JoinGroupResponse", &["group_instance_id: Some("]),
     // Compressed blocks that cannot be decompressed.
     ("Produce", "PartitionProduceResponse", &["records: Some("]),
 ];
 
-/// Keys of APIs that are not built: security, the quorum's voters, reassignments, telemetry, groups
-/// of the consumer, share and streams kinds.
+/// Keys of the APIs that the ApiVersions comparison ignores: security, quorum voters, reassignments, telemetry, and consumer,
+/// share and streams groups.
 const UNADVERTISED: &[i16] = &[
     17, 29, 30, 31, 34, 36, 38, 39, 40, 41, 43, 45, 46, 50, 51, 55, 61, 64, 68, 69, 71, 72, 73, 76, 77, 78,
     79, 80, 81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 92,
 ];
 
 const DIFFERENCES: &[Difference] = &[
-    ("what is not built is not advertised", |exchange| {
+    ("unimplemented APIs and features are not advertised", |exchange| {
         let is_unbuilt = |api: &str| {
             let number = api.strip_prefix("api_key: ").and_then(|rest| rest.split(',').next());
             number.and_then(|key| key.parse().ok()).is_some_and(|key: i16| UNADVERTISED.contains(&key))
@@ -158,18 +160,18 @@ const DIFFERENCES: &[Difference] = &[
         };
         exchange.api == "ApiVersions" && built(exchange.theirs()) == built(exchange.ours())
     }),
-    ("levels of features that are not built are refused", |exchange| {
+    ("levels of unsupported features are rejected", |exchange| {
         let is_unbuilt = |name: &&str| exchange.request.contains(&format!("feature: \"{name}\""));
         exchange.api == "UpdateFeatures"
             && exchange.ours().contains("error_code: 95,")
             && UNBUILT_FEATURES.iter().any(is_unbuilt)
     }),
     (
-        "a string that is not UTF-8 closes the connection: Apache Kafka reads it with other characters",
+        "a string that is not UTF-8 closes the connection: Apache Kafka replaces the invalid characters",
         |exchange| exchange.ours() == "closed" && exchange.request.contains("string is not UTF-8"),
     ),
-    ("a refused join leaves an empty group behind: here it leaves none", |exchange| {
-        // Older versions name no state.
+    ("a rejected join leaves an empty group in Apache Kafka, but not in Milena", |exchange| {
+        // Older versions do not include the state.
         let is_left = |group: &str| {
             ["Empty", ""]
                 .iter()
@@ -189,20 +191,20 @@ const DIFFERENCES: &[Difference] = &[
         }
     }),
     (
-        "a sync that waits for the leader ends when its member is removed: in Apache Kafka it ends never",
+        "a pending SyncGroup completes when its member is removed: in Apache Kafka it never completes",
         |exchange| {
             exchange.api == "SyncGroup"
                 && exchange.theirs() == "waits"
                 && exchange.ours().contains("error_code: 25,")
         },
     ),
-    ("batches that are compressed anew may have another size", |exchange| {
+    ("recompressed batches may differ in size", |exchange| {
         let size = |part: &str| number_after(part, "partition_size: ");
         let is_near = |theirs: &str, ours: &str| size(theirs).abs_diff(size(ours)) <= size(theirs) / 10;
         exchange.api == "DescribeLogDirs" && exchange.differs_in("DescribeLogDirsPartition", is_near)
     }),
     (
-        "of records that DeleteRecords left, those in the segment of the first deleted are not found by time",
+        "after DeleteRecords, Apache Kafka does not find the remaining records of that segment by timestamp",
         |exchange| {
             let is_missed = |theirs: &str, ours: &str| {
                 [theirs, ours].iter().all(|answer| answer.contains("error_code: 0,"))
@@ -212,7 +214,7 @@ const DIFFERENCES: &[Difference] = &[
             exchange.api == "ListOffsets" && exchange.differs_in("ListOffsetsPartitionResponse", is_missed)
         },
     ),
-    ("Java's loggers are listed and described as configurations: there are none here", |exchange| {
+    ("Apache Kafka exposes Java loggers as config resources: Milena has none", |exchange| {
         let is_logger = |answer: &str| answer.contains("resource_type: 8,");
         match exchange.api {
             "ListConfigResources" => {
@@ -229,7 +231,7 @@ const DIFFERENCES: &[Difference] = &[
         }
     }),
     (
-        "what Apache Kafka did not foresee is UNKNOWN_SERVER_ERROR: here it is refused as what it is",
+        "Apache Kafka returns UNKNOWN_SERVER_ERROR for unexpected input: Milena returns a specific error",
         |exchange| {
             let is_unforeseen = |answer: &str| answer.contains("error_code: -1,");
             let fails = |theirs: &str, ours: &str| is_unforeseen(theirs) && !is_unforeseen(ours);
@@ -246,7 +248,7 @@ const DIFFERENCES: &[Difference] = &[
         },
     ),
     (
-        "the same resource twice in AlterConfigs closes the connection: here both are INVALID_REQUEST",
+        "the same resource twice in AlterConfigs closes the connection: in Milena both are INVALID_REQUEST",
         |exchange| {
             exchange.api == "AlterConfigs"
                 && exchange.theirs() == "closed"
@@ -254,32 +256,32 @@ const DIFFERENCES: &[Difference] = &[
         },
     ),
     (
-        "the same resource twice in DescribeConfigs is answered twice: here once, to bound the answer",
+        "the same resource twice in DescribeConfigs is returned twice: in Milena once, to limit the size",
         |exchange| {
             exchange.api == "DescribeConfigs"
                 && exchange.asks_twice("DescribeConfigsResource")
                 && exchange.lacks("DescribeConfigsResult", |_| true)
         },
     ),
-    ("the same group twice in OffsetFetch is answered twice: here once, to bound the answer", |exchange| {
+    ("the same group twice in OffsetFetch is returned twice: in Milena once, to limit the size", |exchange| {
         exchange.api == "OffsetFetch"
             && exchange.asks_twice("OffsetFetchRequestGroup")
             && exchange.lacks("OffsetFetchResponseGroup", |_| true)
     }),
     (
-        "the same partition twice in DescribeProducers is answered twice: here once, to bound the answer",
+        "the same partition twice in DescribeProducers is returned twice: in Milena once, to limit the size",
         |exchange| {
             let theirs = Parts::of(exchange.theirs(), "PartitionResponse").inside;
             let is_told_twice = |part: &str| theirs.iter().filter(|other| **other == part).count() > 1;
             exchange.api == "DescribeProducers" && exchange.lacks("PartitionResponse", is_told_twice)
         },
     ),
-    ("null records close the connection: here they are INVALID_RECORD", |exchange| {
+    ("null records close the connection: in Milena they are INVALID_RECORD", |exchange| {
         exchange.api == "Produce"
             && exchange.theirs() == "closed"
             && exchange.request.contains("records: None")
     }),
-    ("a hash order decides which member leads: here the smallest id does", |exchange| {
+    ("Apache Kafka picks the group leader by hash order: Milena picks the smallest id", |exchange| {
         let followed = |answer: &str| {
             let (before, after) = answer.split_once(" leader: ").unwrap_or((answer, ""));
             let (_, after) = after.split_once(", ").unwrap_or_default();
@@ -291,7 +293,7 @@ const DIFFERENCES: &[Difference] = &[
             && followed(exchange.theirs()) == followed(exchange.ours())
     }),
     (
-        "Metadata answers an automatic creation with its outcome: Apache Kafka creates the topic meanwhile",
+        "Metadata returns the result of an auto-creation: Apache Kafka creates the topic in the background",
         |exchange| {
             let is_created = |theirs: &str, ours: &str| {
                 let is_made = ["error_code: 0,", "error_code: 17,"].iter().any(|code| ours.starts_with(code));
@@ -304,7 +306,7 @@ const DIFFERENCES: &[Difference] = &[
     ),
 ];
 
-/// The number that follows `field`, 0 where there is none.
+/// Returns the number that follows `field`, or 0 if there is none.
 fn number_after(text: &str, field: &str) -> u64 {
     let after = text.split(field).nth(1).unwrap_or_default();
     after.split(|c: char| !c.is_ascii_digit()).next().and_then(|digits| digits.parse().ok()).unwrap_or(0)

@@ -1,6 +1,6 @@
-//! Groups: classic members that join, sync, beat and leave, right and wrong, and the offsets that groups commit.
+//! Random valid and invalid requests for classic groups (join, sync, heartbeat and leave) and for group offsets.
 //!
-//! A join or sync may wait for other members, see `parked`.
+//! A join or sync may wait for other members, see `pending`.
 
 use std::collections::BTreeMap;
 
@@ -24,23 +24,23 @@ use crate::side::{Answer, Side};
 use crate::topics;
 use milena_tests::Dice;
 
-/// Groups of a run. Some never have members.
+/// The groups of a run. Some never have members.
 pub(crate) const GROUPS: &[&str] = &["group-a", "group-b", "group-c"];
 pub(crate) const ODD_GROUPS: &[&str] = &["", "käse", "nobody", LONG];
-/// As long as a name of a topic may be, and one more.
+/// A group id that is longer than the longest valid topic name.
 const LONG: &str = "g1234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234\
 5678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234\
 56789012345678901234567890123456789012345678901234567890";
-/// Clients that may be members of each group.
+/// Number of clients that may join each group.
 const CLIENTS: usize = 2;
-/// Nothing expires within a run.
+/// Long enough that nothing expires during a run.
 const TIMEOUT_MS: i32 = 1_000_000;
 
-fn group(dice: &mut Dice) -> &'static str {
-    dice.mostly(GROUPS, ODD_GROUPS)
+fn group(random: &mut Dice) -> &'static str {
+    random.mostly(GROUPS, ODD_GROUPS)
 }
 
-/// A client of a group: its group, and where its member id and connection are kept.
+/// A client of a group. `slot` is the key of its member id and connection.
 #[derive(Clone, Copy)]
 struct Client {
     group: &'static str,
@@ -48,44 +48,44 @@ struct Client {
 }
 
 impl Client {
-    fn any(dice: &mut Dice) -> Self {
-        let number = dice.below(GROUPS.len());
-        Self { group: GROUPS[number], slot: number * CLIENTS + dice.below(CLIENTS) }
+    fn any(random: &mut Dice) -> Self {
+        let number = random.below(GROUPS.len());
+        Self { group: GROUPS[number], slot: number * CLIENTS + random.below(CLIENTS) }
     }
 
-    fn member(self, dice: &mut Dice, side: &Side) -> String {
-        if dice.percent(90) { side.member(self.slot) } else { dice.of(&["", "stranger"]).to_owned() }
+    fn member(self, random: &mut Dice, side: &Side) -> String {
+        if random.percent(90) { side.member(self.slot) } else { random.of(&["", "stranger"]).to_owned() }
     }
 
-    fn instance(self, dice: &mut Dice) -> Option<bytestring::ByteString> {
+    fn instance(self, random: &mut Dice) -> Option<bytestring::ByteString> {
         // Clients of the last group are static.
-        let is_static = self.group == "group-c" && dice.percent(90) || dice.percent(3);
+        let is_static = self.group == "group-c" && random.percent(90) || random.percent(3);
         is_static.then(|| format!("instance-{}", self.slot).into())
     }
 }
 
-fn generation(dice: &mut Dice, side: &Side, client: Client) -> i32 {
-    dice.mostly(&[side.generation(client.group)], &[-1, 0, 1, 99])
+fn generation(random: &mut Dice, side: &Side, client: Client) -> i32 {
+    random.mostly(&[side.generation(client.group)], &[-1, 0, 1, 99])
 }
 
-/// A client joins its group, or joins again.
-pub(crate) fn join(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let client = Client::any(dice);
-    let make = |dice: &mut Dice, side: &Side| JoinGroupRequest {
-        group_id: dice.mostly(&[client.group], &[""]).into(),
-        session_timeout_ms: dice.mostly(&[TIMEOUT_MS], &[0, 1, -1, i32::MAX]),
+/// A client joins or rejoins its group.
+pub(crate) fn join(lockstep: &mut Lockstep, random: &mut Dice) {
+    let client = Client::any(random);
+    let make = |random: &mut Dice, side: &Side| JoinGroupRequest {
+        group_id: random.mostly(&[client.group], &[""]).into(),
+        session_timeout_ms: random.mostly(&[TIMEOUT_MS], &[0, 1, -1, i32::MAX]),
         rebalance_timeout_ms: TIMEOUT_MS,
-        member_id: if dice.percent(5) { "".into() } else { client.member(dice, side).into() },
-        group_instance_id: client.instance(dice),
-        protocol_type: dice.mostly(&["consumer"], &["", "connect"]).into(),
-        protocols: dice
+        member_id: if random.percent(5) { "".into() } else { client.member(random, side).into() },
+        group_instance_id: client.instance(random),
+        protocol_type: random.mostly(&["consumer"], &["", "connect"]).into(),
+        protocols: random
             .mostly(&[&["range"][..], &["range", "roundrobin"]], &[&[], &["sticky"]])
             .iter()
             .map(protocol)
             .collect(),
         reason: None,
     };
-    lockstep.ask_client(client.slot, dice, make, move |side: &mut Side, response: &mut JoinGroupResponse| {
+    lockstep.ask_client(client.slot, random, make, move |side: &mut Side, response: &mut JoinGroupResponse| {
         if response.error_code == 0 || response.error_code == MEMBER_ID_REQUIRED {
             side.learn_member(client.slot, &response.member_id);
         }
@@ -102,63 +102,63 @@ fn protocol(name: &&str) -> JoinGroupRequestProtocol {
     JoinGroupRequestProtocol { name: (*name).into(), metadata: Bytes::from_static(b"\0\x01\0\0\0\0\0\0\0\0") }
 }
 
-/// A client asks for its assignment; the leader brings those of all.
-pub(crate) fn sync(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let client = Client::any(dice);
-    let make = |dice: &mut Dice, side: &Side| SyncGroupRequest {
+/// A client sends SyncGroup. The leader's request contains the assignments of all members.
+pub(crate) fn sync(lockstep: &mut Lockstep, random: &mut Dice) {
+    let client = Client::any(random);
+    let make = |random: &mut Dice, side: &Side| SyncGroupRequest {
         group_id: client.group.into(),
-        generation_id: generation(dice, side, client),
-        member_id: client.member(dice, side).into(),
-        group_instance_id: client.instance(dice),
-        protocol_type: dice.mostly(&[Some("consumer"), None], &[Some("connect")]).map(Into::into),
-        protocol_name: dice.mostly(&[Some("range"), None], &[Some("sticky")]).map(Into::into),
-        assignments: dice.several(3, |dice| SyncGroupRequestAssignment {
-            member_id: Client { slot: client.slot / CLIENTS * CLIENTS + dice.below(CLIENTS), ..client }
-                .member(dice, side)
+        generation_id: generation(random, side, client),
+        member_id: client.member(random, side).into(),
+        group_instance_id: client.instance(random),
+        protocol_type: random.mostly(&[Some("consumer"), None], &[Some("connect")]).map(Into::into),
+        protocol_name: random.mostly(&[Some("range"), None], &[Some("sticky")]).map(Into::into),
+        assignments: random.several(3, |random| SyncGroupRequestAssignment {
+            member_id: Client { slot: client.slot / CLIENTS * CLIENTS + random.below(CLIENTS), ..client }
+                .member(random, side)
                 .into(),
             assignment: Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\0"),
         }),
     };
-    lockstep.ask_client(client.slot, dice, make, |_: &mut Side, _: &mut SyncGroupResponse| {});
+    lockstep.ask_client(client.slot, random, make, |_: &mut Side, _: &mut SyncGroupResponse| {});
 }
 
-/// A client shows that it is there.
-pub(crate) fn heartbeat(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let client = Client::any(dice);
-    let make = |dice: &mut Dice, side: &Side| HeartbeatRequest {
-        group_id: dice.mostly(&[client.group], &["", "nobody"]).into(),
-        generation_id: generation(dice, side, client),
-        member_id: client.member(dice, side).into(),
-        group_instance_id: client.instance(dice),
+/// A client sends a heartbeat.
+pub(crate) fn heartbeat(lockstep: &mut Lockstep, random: &mut Dice) {
+    let client = Client::any(random);
+    let make = |random: &mut Dice, side: &Side| HeartbeatRequest {
+        group_id: random.mostly(&[client.group], &["", "nobody"]).into(),
+        generation_id: generation(random, side, client),
+        member_id: client.member(random, side).into(),
+        group_instance_id: client.instance(random),
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, _| {});
+    lockstep.ask(random, Effect::Writes, make, |_, _| {});
 }
 
-/// Clients leave, or are taken out.
-pub(crate) fn leave(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let client = Client::any(dice);
-    let make = |dice: &mut Dice, side: &Side| LeaveGroupRequest {
-        group_id: dice.mostly(&[client.group], &["", "nobody"]).into(),
-        member_id: client.member(dice, side).into(),
-        members: dice.several(2, |dice| MemberIdentity {
-            member_id: if dice.percent(80) { client.member(dice, side).into() } else { "".into() },
-            group_instance_id: client.instance(dice),
+/// Clients leave their group or are removed from it.
+pub(crate) fn leave(lockstep: &mut Lockstep, random: &mut Dice) {
+    let client = Client::any(random);
+    let make = |random: &mut Dice, side: &Side| LeaveGroupRequest {
+        group_id: random.mostly(&[client.group], &["", "nobody"]).into(),
+        member_id: client.member(random, side).into(),
+        members: random.several(2, |random| MemberIdentity {
+            member_id: if random.percent(80) { client.member(random, side).into() } else { "".into() },
+            group_instance_id: client.instance(random),
             reason: None,
         }),
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, _| {});
+    lockstep.ask(random, Effect::Writes, make, |_, _| {});
     lockstep.compare_answered();
 }
 
 /// Describes groups.
-pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeGroupsRequest {
-        groups: dice.several(3, |dice| group(dice).into()),
-        include_authorized_operations: dice.percent(30),
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeGroupsRequest {
+        groups: random.several(3, |random| group(random).into()),
+        include_authorized_operations: random.percent(30),
     };
-    lockstep.ask(dice, Effect::Reads, make, |side, response| {
+    lockstep.ask(random, Effect::Reads, make, |side, response| {
         response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        // What is named twice we answer once.
+        // Milena returns a duplicate entry only once.
         response.groups.dedup_by(|later, group| later.group_id == group.group_id);
         for group in &mut response.groups {
             group.members.sort_by_cached_key(|member| side.common_name(&member.member_id));
@@ -166,7 +166,7 @@ pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-/// State and number of members of each group that has members.
+/// Returns the state and member count of each group that has members.
 pub(crate) fn states(side: &mut Side) -> BTreeMap<String, (String, usize)> {
     let groups = GROUPS.iter().map(|group| (*group).into()).collect();
     let request = DescribeGroupsRequest { groups, include_authorized_operations: false };
@@ -178,58 +178,58 @@ pub(crate) fn states(side: &mut Side) -> BTreeMap<String, (String, usize)> {
 }
 
 /// Lists groups.
-pub(crate) fn list(lockstep: &mut Lockstep, dice: &mut Dice) {
+pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
     let states = ["Stable", "Empty", "PreparingRebalance", "stable", "Dead", "CompletingRebalance"];
-    let make = |dice: &mut Dice, _: &Side| ListGroupsRequest {
-        states_filter: if dice.percent(50) {
+    let make = |random: &mut Dice, _: &Side| ListGroupsRequest {
+        states_filter: if random.percent(50) {
             Vec::new()
         } else {
-            dice.several(3, |dice| dice.mostly(&states, &["x", ""]).into())
+            random.several(3, |random| random.mostly(&states, &["x", ""]).into())
         },
-        types_filter: if dice.percent(50) {
+        types_filter: if random.percent(50) {
             Vec::new()
         } else {
-            dice.several(2, |dice| dice.mostly(&["classic", "consumer", "Classic"], &["x", "share"]).into())
+            random.several(2, |random| random.mostly(&["classic", "consumer", "Classic"], &["x", "share"]).into())
         },
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     });
 }
 
 /// Deletes groups.
-pub(crate) fn delete(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DeleteGroupsRequest {
-        groups_names: dice.several(2, |dice| group(dice).into()),
+pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DeleteGroupsRequest {
+        groups_names: random.several(2, |random| group(random).into()),
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, response| {
+    lockstep.ask(random, Effect::Writes, make, |_, response| {
         response.results.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     });
 }
 
-/// Commits offsets, as a member or from outside.
-pub(crate) fn commit(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let client = Client::any(dice);
-    let make = |dice: &mut Dice, side: &Side| {
-        let is_member = dice.percent(50);
+/// Commits offsets, as a member or without membership.
+pub(crate) fn commit(lockstep: &mut Lockstep, random: &mut Dice) {
+    let client = Client::any(random);
+    let make = |random: &mut Dice, side: &Side| {
+        let is_member = random.percent(50);
         OffsetCommitRequest {
-            group_id: if is_member { client.group } else { group(dice) }.into(),
-            generation_id_or_member_epoch: if is_member { generation(dice, side, client) } else { -1 },
-            member_id: if is_member { client.member(dice, side).into() } else { "".into() },
-            group_instance_id: client.instance(dice).filter(|_| is_member),
-            retention_time_ms: dice.mostly(&[-1], &[-2, 3_600_000_000]),
-            topics: dice.several(2, |dice| {
-                let name = topics::name(dice);
-                let partitions = vec![committed(dice)];
+            group_id: if is_member { client.group } else { group(random) }.into(),
+            generation_id_or_member_epoch: if is_member { generation(random, side, client) } else { -1 },
+            member_id: if is_member { client.member(random, side).into() } else { "".into() },
+            group_instance_id: client.instance(random).filter(|_| is_member),
+            retention_time_ms: random.mostly(&[-1], &[-2, 3_600_000_000]),
+            topics: random.several(2, |random| {
+                let name = topics::name(random);
+                let partitions = vec![committed(random)];
                 OffsetCommitRequestTopic { name: name.into(), topic_id: side.topic_id(name), partitions }
             }),
         }
     };
-    lockstep.ask(dice, Effect::Writes, make, |side, response| {
+    lockstep.ask(random, Effect::Writes, make, |side, response| {
         response
             .topics
             .sort_by_cached_key(|topic| (topic.name.clone(), side.common_name(&topic.topic_id.to_string())));
-        // A topic that is named twice may be answered once.
+        // A topic that is in the request twice may be in the response only once.
         response.topics.dedup_by(|later, topic| {
             let is_same = (&later.name, later.topic_id) == (&topic.name, topic.topic_id);
             if is_same {
@@ -243,38 +243,38 @@ pub(crate) fn commit(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-fn committed(dice: &mut Dice) -> OffsetCommitRequestPartition {
+fn committed(random: &mut Dice) -> OffsetCommitRequestPartition {
     OffsetCommitRequestPartition {
-        partition_index: dice.mostly(&[0, 1], &[-1, 9]),
-        committed_offset: dice.mostly(&[0, 5, 17], &[-1, -2, i64::MAX, i64::MIN]),
-        committed_leader_epoch: dice.mostly(&[-1, 0], &[7, -2, i32::MIN]),
-        committed_metadata: match dice.below(12) {
+        partition_index: random.mostly(&[0, 1], &[-1, 9]),
+        committed_offset: random.mostly(&[0, 5, 17], &[-1, -2, i64::MAX, i64::MIN]),
+        committed_leader_epoch: random.mostly(&[-1, 0], &[7, -2, i32::MIN]),
+        committed_metadata: match random.below(12) {
             0 => None,
             1 => Some("m".repeat(4096).into()),
             2 => Some("m".repeat(4097).into()),
-            _ => Some(dice.of(&["", "metadata"]).into()),
+            _ => Some(random.of(&["", "metadata"]).into()),
         },
     }
 }
 
-/// Asks for committed offsets.
-pub(crate) fn offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| OffsetFetchRequest {
-        group_id: group(dice).into(),
-        topics: dice.percent(60).then(|| {
-            dice.several(2, |dice| OffsetFetchRequestTopic {
-                name: topics::name(dice).into(),
-                partition_indexes: dice.several(2, |dice| dice.mostly(&[0, 1], &[-1, 9])),
+/// Fetches committed offsets.
+pub(crate) fn offsets(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| OffsetFetchRequest {
+        group_id: group(random).into(),
+        topics: random.percent(60).then(|| {
+            random.several(2, |random| OffsetFetchRequestTopic {
+                name: topics::name(random).into(),
+                partition_indexes: random.several(2, |random| random.mostly(&[0, 1], &[-1, 9])),
             })
         }),
-        groups: dice.several(3, |dice| OffsetFetchRequestGroup {
-            group_id: group(dice).into(),
+        groups: random.several(3, |random| OffsetFetchRequestGroup {
+            group_id: group(random).into(),
             member_id: None,
             member_epoch: -1,
-            topics: dice.percent(60).then(|| {
-                dice.several(2, |dice| {
-                    let name = topics::name(dice);
-                    let partition_indexes = dice.several(2, |dice| dice.mostly(&[0, 1], &[-1, 9]));
+            topics: random.percent(60).then(|| {
+                random.several(2, |random| {
+                    let name = topics::name(random);
+                    let partition_indexes = random.several(2, |random| random.mostly(&[0, 1], &[-1, 9]));
                     OffsetFetchRequestTopics {
                         name: name.into(),
                         topic_id: side.topic_id(name),
@@ -283,11 +283,11 @@ pub(crate) fn offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
                 })
             }),
         }),
-        require_stable: dice.percent(30),
+        require_stable: random.percent(30),
     };
-    lockstep.ask(dice, Effect::Reads, make, |side, response| {
+    lockstep.ask(random, Effect::Reads, make, |side, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
-        // What is named twice we answer once.
+        // Milena returns a duplicate entry only once.
         response.topics.dedup_by(|later, topic| {
             let is_same = later.name == topic.name;
             if is_same {
@@ -320,20 +320,20 @@ pub(crate) fn offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Deletes committed offsets.
-pub(crate) fn delete_offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| OffsetDeleteRequest {
-        group_id: group(dice).into(),
-        topics: topics::names(dice)
+pub(crate) fn delete_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| OffsetDeleteRequest {
+        group_id: group(random).into(),
+        topics: topics::names(random)
             .into_iter()
             .map(|name| OffsetDeleteRequestTopic {
                 name: name.into(),
                 partitions: vec![OffsetDeleteRequestPartition {
-                    partition_index: dice.mostly(&[0, 1], &[-1, 9]),
+                    partition_index: random.mostly(&[0, 1], &[-1, 9]),
                 }],
             })
             .collect(),
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, response| {
+    lockstep.ask(random, Effect::Writes, make, |_, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| partition.partition_index);

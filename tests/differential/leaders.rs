@@ -1,4 +1,4 @@
-//! Replicas and leaders as administrators ask for them: on one broker all that can be told is why nothing moves.
+//! Random reassignment and election requests. With one broker nothing can move, so only the errors are compared.
 
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use milena_protocol::messages::elect_leaders::TopicPartitions;
@@ -16,55 +16,55 @@ use crate::topics::{name, replicas};
 const PARTITIONS: &[i32] = &[0, 0, 1, 2];
 const ODD_PARTITIONS: &[i32] = &[-1, 77, i32::MAX];
 
-/// Asks for other replicas.
-pub(crate) fn reassign(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| AlterPartitionReassignmentsRequest {
+/// Requests reassignments.
+pub(crate) fn reassign(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| AlterPartitionReassignmentsRequest {
         timeout_ms: 30_000,
-        allow_replication_factor_change: dice.percent(80),
-        topics: dice.several(2, |dice| ReassignableTopic {
-            name: name(dice).into(),
-            partitions: dice.several(2, |dice| ReassignablePartition {
-                partition_index: dice.mostly(PARTITIONS, ODD_PARTITIONS),
-                replicas: dice.percent(70).then(|| replicas(dice)),
+        allow_replication_factor_change: random.percent(80),
+        topics: random.several(2, |random| ReassignableTopic {
+            name: name(random).into(),
+            partitions: random.several(2, |random| ReassignablePartition {
+                partition_index: random.mostly(PARTITIONS, ODD_PARTITIONS),
+                replicas: random.percent(70).then(|| replicas(random)),
             }),
         }),
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, _| {});
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, _| {});
 }
 
-/// Asks what is being reassigned.
-pub(crate) fn list_reassignments(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| ListPartitionReassignmentsRequest {
+/// Lists reassignments.
+pub(crate) fn list_reassignments(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| ListPartitionReassignmentsRequest {
         timeout_ms: 30_000,
-        topics: dice.percent(60).then(|| {
-            dice.several(2, |dice| ListPartitionReassignmentsTopics {
-                name: name(dice).into(),
-                partition_indexes: dice.several(2, |dice| dice.mostly(PARTITIONS, ODD_PARTITIONS)),
+        topics: random.percent(60).then(|| {
+            random.several(2, |random| ListPartitionReassignmentsTopics {
+                name: name(random).into(),
+                partition_indexes: random.several(2, |random| random.mostly(PARTITIONS, ODD_PARTITIONS)),
             })
         }),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, _| {});
+    lockstep.ask(random, Effect::Reads, make, |_, _| {});
 }
 
-/// Asks for elections.
-pub(crate) fn elect(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| ElectLeadersRequest {
-        election_type: dice.mostly(&[0, 1], &[-1, 2]),
-        topic_partitions: dice.percent(70).then(|| {
-            dice.several(2, |dice| TopicPartitions {
-                topic: name(dice).into(),
-                partitions: dice.several(2, |dice| dice.mostly(PARTITIONS, ODD_PARTITIONS)),
+/// Requests leader elections.
+pub(crate) fn elect(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| ElectLeadersRequest {
+        election_type: random.mostly(&[0, 1], &[-1, 2]),
+        topic_partitions: random.percent(70).then(|| {
+            random.several(2, |random| TopicPartitions {
+                topic: name(random).into(),
+                partitions: random.several(2, |random| random.mostly(PARTITIONS, ODD_PARTITIONS)),
             })
         }),
         timeout_ms: 30_000,
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
         response.replica_election_results.sort_by(|a, b| a.topic.cmp(&b.topic));
     });
 }
 
-/// Asks to forget brokers that nobody knows.
-pub(crate) fn unregister(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| UnregisterBrokerRequest { broker_id: dice.of(&[-1, 7, i32::MAX]) };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, _| {});
+/// Unregisters unknown brokers.
+pub(crate) fn unregister(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| UnregisterBrokerRequest { broker_id: random.of(&[-1, 7, i32::MAX]) };
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, _| {});
 }

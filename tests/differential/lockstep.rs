@@ -1,4 +1,4 @@
-//! Both brokers, asked the same: requests are made once for each, answers are brought into common words and compared.
+//! Sends equivalent requests to both brokers, normalizes the responses and compares them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -23,38 +23,38 @@ use crate::pending::Parked;
 use crate::side::{Answer, Side};
 use crate::{groups, text};
 
-/// How long both may take to come to the same answer where Apache Kafka acts on metadata a little later. Only a
-/// mismatch takes so long.
+/// How long to retry until the responses agree, because Apache Kafka applies metadata with a short delay. Only a real mismatch
+/// takes this long.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-/// How many of a hundred requests that only read arrive with a byte broken.
+/// Percentage of read-only requests that are sent with one corrupted byte.
 const DAMAGED_PERCENT: usize = 4;
-/// Where the body of a request begins at the earliest: after size, key, version, correlation id and client id.
+/// The earliest position of the request body: after the size, key, version, correlation id and client id.
 const BODY_AT: usize = 21;
-/// What is never damaged, because one wrong byte makes a broker wait for long, or create topics.
+/// Requests that are never corrupted, because one wrong byte can make a broker wait for a long time or create topics.
 const NEVER_DAMAGED: &[&str] = &["FetchRequest", "MetadataRequest", "FindCoordinatorRequest"];
-/// Mismatches after which a run ends.
+/// The run stops after this many kinds of mismatches.
 const MISMATCHES_MAX: usize = 40;
-/// A topic whose configuration shows how far a broker has come.
+/// A topic whose config shows how much metadata a broker has applied.
 pub(crate) const SENTINEL: &str = "zz-sentinel";
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a request does to the comparison of the next ones.
+/// The side effect of a request, which affects how later requests are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing: it may be asked again.
+    /// No side effect, so the request can be repeated.
     Reads,
-    /// It changes something at once.
+    /// The request changes state immediately.
     Writes,
-    /// It changes metadata, which a broker of Apache Kafka acts on a little later.
+    /// The request changes metadata, which an Apache Kafka broker applies with a short delay.
     ChangesMetadata,
 }
 
-/// A request that can be shown, as all can.
+/// A request whose request and response types implement `Debug`. This is true for all requests.
 pub(crate) trait Asked: Request<Response: Clone + Debug> + Debug {}
 
 impl<R: Request<Response: Clone + Debug> + Debug> Asked for R {}
 
-/// Both brokers.
+/// Both brokers and the results of comparing them.
 pub(crate) struct Lockstep {
     pub(crate) ours: Side,
     pub(crate) theirs: Side,
@@ -65,9 +65,9 @@ pub(crate) struct Lockstep {
     pub(crate) parked: BTreeMap<usize, Parked>,
     /// Requests sent, by API.
     pub(crate) sent: BTreeMap<&'static str, usize>,
-    /// Answers that differ on purpose, by difference.
+    /// Number of responses that differed intentionally, by difference.
     pub(crate) excused: BTreeMap<&'static str, usize>,
-    /// What differs and must not: the first of each kind, and how many there were.
+    /// Unexpected differences by kind: the report of the first one, and their count.
     pub(crate) mismatches: BTreeMap<String, (String, usize)>,
 }
 
@@ -75,13 +75,13 @@ impl Lockstep {
     pub(crate) fn start(seed: u64) -> anyhow::Result<Self> {
         let theirs = Side::start(Flavor::Kafka)?;
         let ours = Side::start(Flavor::Milena)?;
-        let (sent, excused, mismatches, parked) = Default::default();
+        let (sent, known_differences, mismatches, pending) = Default::default();
         let versions = BTreeMap::new();
         let mut lockstep =
-            Self { ours, theirs, seed, step: 0, versions, marks: 0, sent, excused, mismatches, parked };
+            Self { ours, theirs, seed, step: 0, versions, marks: 0, sent, excused: known_differences, mismatches, parked: pending };
         let (ours, theirs) = (advertised(&mut lockstep.ours), advertised(&mut lockstep.theirs));
         for (key, versions) in ours {
-            let other = theirs.get(&key).unwrap_or_else(|| panic!("Apache Kafka does not know key {key}"));
+            let other = theirs.get(&key).unwrap_or_else(|| panic!("Apache Kafka does not support API key {key}"));
             let common = *versions.start().max(other.start())..=*versions.end().min(other.end());
             lockstep.versions.insert(key, common);
         }
@@ -93,66 +93,66 @@ impl Lockstep {
         Ok(lockstep)
     }
 
-    /// The choices of the next step.
+    /// Returns the random generator for the next step.
     pub(crate) fn next_step(&mut self) -> Dice {
         self.step += 1;
         Dice::new(self.seed, self.step)
     }
 
-    /// Whether enough has been found.
+    /// Returns true if the maximum number of mismatches is reached.
     pub(crate) fn is_over(&self) -> bool {
         self.mismatches.len() >= MISMATCHES_MAX
     }
 
-    /// Asks both, and compares what they say after `tidy` has taken out what may differ.
+    /// Sends a request to both brokers and compares the responses, after `tidy` has removed the parts that may differ.
     pub(crate) fn ask<R: Asked>(
         &mut self,
-        dice: &mut Dice,
+        random: &mut Dice,
         effect: Effect,
         make: impl Fn(&mut Dice, &Side) -> R,
         tidy: impl Fn(&Side, &mut R::Response),
     ) -> Option<(R::Response, R::Response)> {
-        let version = self.version::<R>(dice);
-        self.ask_at((version, effect), dice, make, tidy)
+        let version = self.version::<R>(random);
+        self.ask_at((version, effect), random, make, tidy)
     }
 
-    /// A version of `R` that both advertise and that our message has.
-    pub(crate) fn version<R: Asked>(&self, dice: &mut Dice) -> i16 {
+    /// Returns a random version of `R` that both brokers advertise and that the message type supports.
+    pub(crate) fn version<R: Asked>(&self, random: &mut Dice) -> i16 {
         let versions = &self.versions[&R::KEY];
         let first = *versions.start().max(R::VERSIONS.start());
-        dice.between(first.into(), (*versions.end()).into()) as i16
+        random.between(first.into(), (*versions.end()).into()) as i16
     }
 
-    /// A key that both serve, and its versions.
-    pub(crate) fn served(&self, dice: &mut Dice) -> (i16, RangeInclusive<i16>) {
+    /// Returns a random API key that both brokers serve, and its common versions.
+    pub(crate) fn served(&self, random: &mut Dice) -> (i16, RangeInclusive<i16>) {
         let keys: Vec<i16> = self.versions.keys().copied().collect();
-        let key = dice.of(&keys);
+        let key = random.of(&keys);
         (key, self.versions[&key].clone())
     }
 
     pub(crate) fn ask_at<R: Asked>(
         &mut self,
         (version, effect): (i16, Effect),
-        dice: &mut Dice,
+        random: &mut Dice,
         make: impl Fn(&mut Dice, &Side) -> R,
         tidy: impl Fn(&Side, &mut R::Response),
     ) -> Option<(R::Response, R::Response)> {
         *self.sent.entry(short_name::<R>()).or_default() += 1;
         let is_safe = effect == Effect::Reads && !NEVER_DAMAGED.contains(&R::NAME);
-        let damage = (is_safe && dice.percent(DAMAGED_PERCENT)).then(|| Damage::any(dice));
+        let damage = (is_safe && random.percent(DAMAGED_PERCENT)).then(|| Damage::any(random));
         let deadline = Instant::now() + SETTLES_WITHIN;
         loop {
-            let (request, theirs) = ask_one::<R>(&mut self.theirs, (version, damage), dice, &make);
-            let (_, ours) = ask_one::<R>(&mut self.ours, (version, damage), dice, &make);
-            let shown = (show::<R>(&self.theirs, &theirs, &tidy), show::<R>(&self.ours, &ours, &tidy));
+            let (request, theirs) = ask_one::<R>(&mut self.theirs, (version, damage), random, &make);
+            let (_, ours) = ask_one::<R>(&mut self.ours, (version, damage), random, &make);
+            let texts = (show::<R>(&self.theirs, &theirs, &tidy), show::<R>(&self.ours, &ours, &tidy));
             let request = self.theirs.common_text(&request);
-            let exchange = Exchange { api: short_name::<R>(), version, request, answers: shown };
+            let exchange = Exchange { api: short_name::<R>(), version, request, answers: texts };
             if !exchange.agrees() && effect == Effect::Reads && Instant::now() < deadline {
                 thread::sleep(Duration::from_millis(20));
                 continue;
             }
             self.judge(&exchange);
-            // " error_code" is that of a topic or resource, not that of its configurations.
+            // The leading space matches the error code of a topic or resource, but not `topic_config_error_code`.
             if effect == Effect::ChangesMetadata && exchange.theirs().contains(" error_code: 0,") {
                 self.settle();
             }
@@ -163,7 +163,7 @@ impl Lockstep {
         }
     }
 
-    /// Notes a difference that is there, as one on purpose or as a mismatch.
+    /// Records a difference between the responses, either as intentional or as a mismatch.
     pub(crate) fn judge(&mut self, exchange: &Exchange) {
         if exchange.is_same() {
             return;
@@ -179,7 +179,7 @@ impl Lockstep {
         self.mismatches.entry(format!("{api} {kind}")).or_insert_with(|| (report(), 0)).1 += 1;
     }
 
-    /// Waits until both know the same topics, and act on them.
+    /// Waits until both brokers have the same topics and have applied them.
     pub(crate) fn await_same_topics(&mut self) {
         eventually("the same topics", PATIENCE, || {
             (topic_names(&mut self.theirs) == topic_names(&mut self.ours)).then_some(())
@@ -187,9 +187,9 @@ impl Lockstep {
         self.settle();
     }
 
-    /// Waits until both act on all metadata that they have acknowledged, and learns the ids of topics.
+    /// Waits until both brokers have applied all metadata that they acknowledged, then records the topic ids.
     pub(crate) fn settle(&mut self) {
-        // The first mark may become visible in one step with what came before it, the second only after that step.
+        // The first marker may become visible in the same metadata update as earlier changes. The second follows that update.
         for _ in 0..2 {
             self.marks += 1;
             for side in [&mut self.theirs, &mut self.ours] {
@@ -202,12 +202,12 @@ impl Lockstep {
     }
 }
 
-/// The name of an API.
+/// Returns the name of an API without the `Request` suffix.
 pub(crate) fn short_name<R: Asked>() -> &'static str {
     R::NAME.trim_end_matches("Request")
 }
 
-/// One byte of a request's body that arrives changed: which, and by how much.
+/// A corruption of one byte of the request body: its position, and the amount that is added to it.
 #[derive(Debug, Clone, Copy)]
 struct Damage {
     at: usize,
@@ -215,8 +215,8 @@ struct Damage {
 }
 
 impl Damage {
-    fn any(dice: &mut Dice) -> Self {
-        Self { at: dice.below(64), by: dice.of(&[1, 2, 16, 127, 128, 255]) }
+    fn any(random: &mut Dice) -> Self {
+        Self { at: random.below(64), by: random.of(&[1, 2, 16, 127, 128, 255]) }
     }
 
     fn apply(self, request: &mut [u8]) {
@@ -229,10 +229,10 @@ impl Damage {
 fn ask_one<R: Asked>(
     side: &mut Side,
     (version, damage): (i16, Option<Damage>),
-    dice: &Dice,
+    random: &Dice,
     make: &impl Fn(&mut Dice, &Side) -> R,
 ) -> (String, Answer<R::Response>) {
-    let request = make(&mut dice.clone(), side);
+    let request = make(&mut random.clone(), side);
     let mut bytes = frame::request_bytes(7, version, &request).to_vec();
     let mut text = format!("{request:?}");
     if let Some(damage) = damage.filter(|_| bytes.len() > BODY_AT) {
@@ -247,10 +247,10 @@ fn ask_one<R: Asked>(
 
 pub(crate) fn show<R: Asked>(
     side: &Side,
-    answer: &Answer<R::Response>,
+    reply: &Answer<R::Response>,
     tidy: &impl Fn(&Side, &mut R::Response),
 ) -> String {
-    match answer {
+    match reply {
         Answer::Closed => "closed".to_owned(),
         Answer::Response(response) => {
             let mut response = response.clone();
@@ -281,7 +281,7 @@ fn create_sentinel(side: &mut Side) {
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// Apache Kafka fetches its first producer ids, and creates the topic of groups, when it is first asked.
+/// Triggers Apache Kafka's lazy setup: it fetches producer ids and creates its internal topics on first use.
 fn warm_up(side: &mut Side) {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     eventually("a producer id", PATIENCE, || {
@@ -299,13 +299,13 @@ fn warm_up(side: &mut Side) {
             HeartbeatRequest { group_id: (*group).into(), member_id: "none".into(), ..Default::default() };
         eventually("a coordinator", PATIENCE, || {
             let Answer::Response(found) = side.exchange(2, &find) else { return None };
-            let Answer::Response(beaten) = side.exchange(2, &beat) else { return None };
-            (found.error_code == 0 && beaten.error_code == ErrorCode::UnknownMemberId.code()).then_some(())
+            let Answer::Response(heartbeat_response) = side.exchange(2, &beat) else { return None };
+            (found.error_code == 0 && heartbeat_response.error_code == ErrorCode::UnknownMemberId.code()).then_some(())
         });
     }
 }
 
-/// The key whose value tells marks apart.
+/// The config key whose value is the marker number.
 const MARK_KEY: &str = "retention.bytes";
 
 fn mark(side: &mut Side, number: u64) {
@@ -317,7 +317,7 @@ fn mark(side: &mut Side, number: u64) {
     let resource =
         AlterConfigsResource { resource_type: 2, resource_name: SENTINEL.into(), configs: vec![config] };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let Answer::Response(response) = side.exchange(1, &request) else { panic!("no mark") };
+    let Answer::Response(response) = side.exchange(1, &request) else { panic!("no response to the marker") };
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     let resource = DescribeConfigsResource {
         resource_type: 2,
@@ -325,7 +325,7 @@ fn mark(side: &mut Side, number: u64) {
         configuration_keys: Some(vec![MARK_KEY.into()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    eventually("the mark", PATIENCE, || {
+    eventually("the marker", PATIENCE, || {
         let Answer::Response(response) = side.exchange(4, &request) else { return None };
         let value = response.results[0].configs.first().and_then(|config| config.value.clone());
         (value.as_deref() == Some(&number.to_string())).then_some(())

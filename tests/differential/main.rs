@@ -1,10 +1,10 @@
-//! Random requests, right and wrong, go to Apache Kafka and to Milena in lockstep, and the answers must agree.
+//! Sends random valid and invalid requests to Apache Kafka and Milena in lockstep. The responses must agree.
 //!
-//! A run is made of a seed and a number of steps: `make differential SEED=7 STEPS=20000`. A step makes its choices from
-//! both alone, so a mismatch that is printed with them comes again. What may differ is masked (error messages, clocks,
-//! ports) or called by common names (topic ids, member ids); differences on purpose are listed in `differences`.
+//! A run is defined by a seed and a number of steps: `make differential SEED=7 STEPS=20000`. The random choices of a step depend
+//! only on the seed and the step number, so every reported mismatch is reproducible. Parts that may differ are masked (error
+//! messages, clocks, ports) or replaced by common names (topic ids, member ids). `differences` lists the intentional differences.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::str::FromStr;
 use std::sync::LazyLock;
@@ -28,19 +28,19 @@ mod topics;
 mod transactions;
 mod wire;
 
-/// Timestamp of the earliest record: two hours ago, so that retention leaves it alone.
+/// Timestamp of the earliest record: two hours ago, which is within the retention time.
 pub(crate) static START_MS: LazyLock<i64> = LazyLock::new(|| {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     now.as_millis() as i64 - 2 * HOUR_MS
 });
-/// Timestamps that lie so long after the earliest record come from a broker's clock.
+/// A timestamp that is at least this much later than the earliest record comes from a broker's clock.
 pub(crate) const HOUR_MS: i64 = 3_600_000;
 const SEED: u64 = 1;
 const STEPS: u64 = 400;
 
 type Step = fn(&mut Lockstep, &mut Dice);
 
-/// What a step does, and how often compared to the others.
+/// The kinds of steps and their relative weights.
 const STEPS_BY_WEIGHT: &[(usize, Step)] = &[
     (6, topics::create),
     (3, topics::grow),
@@ -99,21 +99,21 @@ fn answers_are_those_of_apache_kafka() {
     let mut lockstep = Lockstep::start(seed).unwrap();
     let started = Instant::now();
     for _ in 0..steps {
-        let mut dice = lockstep.next_step();
-        one_of(&mut dice)(&mut lockstep, &mut dice);
+        let mut random = lockstep.next_step();
+        one_of(&mut random)(&mut lockstep, &mut random);
         if lockstep.is_over() {
             break;
         }
     }
     eprintln!("seed {seed}: {steps} steps in {:?}; sent {:?}", started.elapsed(), lockstep.sent);
-    eprintln!("differences on purpose: {:?}", lockstep.excused);
+    eprintln!("intentional differences: {:?}", lockstep.excused);
     let report = |(report, count): &(String, usize)| format!("{report}\n  {count} of this kind\n");
     let mismatches: String = lockstep.mismatches.values().map(report).collect();
-    assert!(mismatches.is_empty(), "answers differ:\n{mismatches}");
+    assert!(mismatches.is_empty(), "responses differ:\n{mismatches}");
 }
 
-fn one_of(dice: &mut Dice) -> Step {
-    let mut point = dice.below(STEPS_BY_WEIGHT.iter().map(|(weight, _)| weight).sum());
+fn one_of(random: &mut Dice) -> Step {
+    let mut point = random.below(STEPS_BY_WEIGHT.iter().map(|(weight, _)| weight).sum());
     for (weight, step) in STEPS_BY_WEIGHT {
         match point.checked_sub(*weight) {
             Some(rest) => point = rest,

@@ -1,5 +1,5 @@
-//! Requests that may wait for other clients: each goes over its client's own connection, and is compared once both
-//! brokers have answered it. A broker that answers alone gives the other [`ANSWERS_WITHIN`].
+//! Requests that may wait for other clients. Each uses its client's own connection and is compared once both brokers have
+//! responded. If only one broker responds, the other has [`RESPONSE_TIMEOUT`] to follow.
 
 use std::io;
 use std::net::TcpStream;
@@ -14,30 +14,30 @@ use crate::groups;
 use crate::lockstep::{Asked, Lockstep, short_name, show};
 use crate::side::{Answer, Side, decode};
 
-/// How long a broker may take for an answer that the other has given.
+/// How long to wait for a response after the other broker has responded.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
-/// After so long without an answer from either, both wait for another client, if both show their groups in one state.
+/// If neither broker responds within this time and both report the same group states, the request is waiting for another client.
 const WAITS_AFTER: Duration = Duration::from_millis(60);
 
-/// What came back on a client's connection; `None` where it was closed.
+/// The frame that arrived on a client's connection, or `None` if the connection was closed.
 type Arrived = Option<Bytes>;
 
-/// Compares what arrived from Apache Kafka and from Milena, as far as it did.
+/// Compares the responses that have arrived from Apache Kafka and from Milena.
 type Judge = Box<dyn FnOnce(&mut Lockstep, [Option<Arrived>; 2])>;
 
-/// A request that neither or one has answered.
+/// A request to which at most one broker has responded.
 pub(crate) struct Parked {
-    /// Of Apache Kafka, then of Milena.
+    /// Apache Kafka's response, then Milena's.
     arrived: [Option<Arrived>; 2],
     judge: Judge,
 }
 
 impl Lockstep {
-    /// Asks over the connection of the client in `slot`, unless that waits for an answer already.
+    /// Sends a request on the connection of the client in `slot`, unless that client already has a pending request.
     pub(crate) fn ask_client<R: Asked>(
         &mut self,
         slot: usize,
-        dice: &mut Dice,
+        random: &mut Dice,
         make: impl Fn(&mut Dice, &Side) -> R,
         learn: impl Fn(&mut Side, &mut R::Response) + 'static,
     ) {
@@ -46,10 +46,10 @@ impl Lockstep {
             return;
         }
         *self.sent.entry(short_name::<R>()).or_default() += 1;
-        let version = self.version::<R>(dice);
+        let version = self.version::<R>(random);
         let mut text = String::new();
         for side in [&mut self.theirs, &mut self.ours] {
-            let request = make(&mut dice.clone(), side);
+            let request = make(&mut random.clone(), side);
             text = side.common_text(&format!("{request:?}"));
             side.send_as(slot, &frame::request_bytes(7, version, &request));
         }
@@ -57,14 +57,14 @@ impl Lockstep {
             let [theirs, ours] = arrived;
             let theirs = settled::<R>(&mut lockstep.theirs, version, theirs, &learn);
             let ours = settled::<R>(&mut lockstep.ours, version, ours, &learn);
-            let answers = (theirs, ours);
-            lockstep.judge(&Exchange { api: short_name::<R>(), version, request: text, answers });
+            let responses = (theirs, ours);
+            lockstep.judge(&Exchange { api: short_name::<R>(), version, request: text, answers: responses });
         };
         self.parked.insert(slot, Parked { arrived: [None, None], judge: Box::new(judge) });
         self.compare_answered();
     }
 
-    /// Compares what has been answered by now.
+    /// Compares the responses that have arrived so far.
     pub(crate) fn compare_answered(&mut self) {
         let started = Instant::now();
         loop {
@@ -77,42 +77,43 @@ impl Lockstep {
         }
     }
 
-    /// Whether both show the same states of groups. The question waits in the queue of each group's other requests.
+    /// Returns true if both brokers report the same group states. The DescribeGroups request is queued behind each group's other
+    /// requests.
     fn shows_same_groups(&mut self) -> bool {
         groups::states(&mut self.theirs) == groups::states(&mut self.ours)
     }
 
-    /// Compares where both have answered, and tells whether one has answered alone.
+    /// Compares the requests to which both brokers have responded. Returns true if some request has only one response.
     fn compare_pairs(&mut self) -> bool {
         let mut is_uneven = false;
         let slots: Vec<usize> = self.parked.keys().copied().collect();
         for slot in slots {
-            let Some(mut parked) = self.parked.remove(&slot) else { continue };
-            for (side, arrived) in [&mut self.theirs, &mut self.ours].into_iter().zip(&mut parked.arrived) {
+            let Some(mut pending) = self.parked.remove(&slot) else { continue };
+            for (side, arrived) in [&mut self.theirs, &mut self.ours].into_iter().zip(&mut pending.arrived) {
                 if arrived.is_none() {
                     *arrived = side.arrived(slot);
                 }
             }
-            if parked.arrived.iter().all(Option::is_some) {
-                (parked.judge)(self, parked.arrived);
+            if pending.arrived.iter().all(Option::is_some) {
+                (pending.judge)(self, pending.arrived);
             } else {
-                is_uneven |= parked.arrived.iter().any(Option::is_some);
-                self.parked.insert(slot, parked);
+                is_uneven |= pending.arrived.iter().any(Option::is_some);
+                self.parked.insert(slot, pending);
             }
         }
         is_uneven
     }
 
-    /// Judges where only one has answered, and gives both connections up.
+    /// Compares the requests to which only one broker has responded, and closes their connections to both brokers.
     fn compare_uneven(&mut self) {
-        let is_uneven = |parked: &Parked| parked.arrived.iter().any(Option::is_some);
+        let is_uneven = |pending: &Parked| pending.arrived.iter().any(Option::is_some);
         let slots: Vec<usize> =
-            self.parked.iter().filter(|(_, parked)| is_uneven(parked)).map(|(slot, _)| *slot).collect();
+            self.parked.iter().filter(|(_, pending)| is_uneven(pending)).map(|(slot, _)| *slot).collect();
         for slot in slots {
-            if let Some(parked) = self.parked.remove(&slot) {
+            if let Some(pending) = self.parked.remove(&slot) {
                 self.theirs.hang_up(slot);
                 self.ours.hang_up(slot);
-                (parked.judge)(self, parked.arrived);
+                (pending.judge)(self, pending.arrived);
             }
         }
     }
@@ -124,7 +125,7 @@ fn settled<R: Asked>(
     arrived: Option<Arrived>,
     learn: &impl Fn(&mut Side, &mut R::Response),
 ) -> String {
-    let answer = match arrived {
+    let reply = match arrived {
         None => return "waits".to_owned(),
         Some(None) => Answer::Closed,
         Some(Some(bytes)) => {
@@ -133,10 +134,10 @@ fn settled<R: Asked>(
             Answer::Response(response)
         }
     };
-    show::<R>(side, &answer, &|_, _| {})
+    show::<R>(side, &reply, &|_, _| {})
 }
 
-/// A frame that has arrived on `stream`, without waiting for one.
+/// Reads a frame from `stream` if one has arrived, without waiting.
 pub(crate) fn poll(stream: &mut TcpStream) -> io::Result<Option<Bytes>> {
     stream.set_nonblocking(true)?;
     let peeked = stream.peek(&mut [0; 4]);

@@ -1,4 +1,5 @@
-//! Records: produced in good and bad batches, fetched from anywhere, deleted, and looked up by time and epoch.
+//! Random record requests: producing valid and invalid batches, fetching at any offset, deleting, and lookups by timestamp and
+//! epoch.
 
 use bytes::Bytes;
 use milena_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -22,40 +23,40 @@ use crate::side::Side;
 use crate::topics;
 
 const SPAN_MS: i64 = 1_000;
-/// Producer ids that the first producers of a broker get, and one that none has.
+/// The first producer ids that a broker assigns, and one that is never assigned.
 const PRODUCERS: &[i64] = &[0, 1, 2, 77_777];
-/// Bytes of a batch's header that tests break: length, magic, crc, attributes, counts, timestamps, sequence.
+/// Positions of the batch bytes to corrupt: length, magic, crc, attributes, counts, timestamps and sequence.
 const BROKEN_BYTES: &[usize] = &[8, 11, 16, 17, 22, 23, 26, 27, 34, 42, 50, 52, 56, 60, 61, 63, 70];
 
-pub(crate) fn partition(dice: &mut Dice) -> i32 {
-    dice.mostly(&[0, 0, 0, 1, 2], &[-1, 9, i32::MAX, i32::MIN])
+pub(crate) fn partition(random: &mut Dice) -> i32 {
+    random.mostly(&[0, 0, 0, 1, 2], &[-1, 9, i32::MAX, i32::MIN])
 }
 
-/// One to three partitions, each once.
-fn partitions(dice: &mut Dice) -> Vec<i32> {
-    let mut partitions: Vec<i32> = (0..dice.of(&[1, 1, 2, 3])).map(|_| partition(dice)).collect();
+/// Returns one to three distinct partitions.
+fn partitions(random: &mut Dice) -> Vec<i32> {
+    let mut partitions: Vec<i32> = (0..random.of(&[1, 1, 2, 3])).map(|_| partition(random)).collect();
     partitions.sort_unstable();
     partitions.dedup();
     partitions
 }
 
-fn offset(dice: &mut Dice) -> i64 {
-    match dice.below(10) {
-        0 => dice.of(&[-1, -2, -3, i64::MAX, i64::MIN]),
+fn offset(random: &mut Dice) -> i64 {
+    match random.below(10) {
+        0 => random.of(&[-1, -2, -3, i64::MAX, i64::MIN]),
         1..=4 => 0,
-        _ => dice.between(0, 60),
+        _ => random.between(0, 60),
     }
 }
 
 /// Produces a record set.
-pub(crate) fn produce(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| ProduceRequest {
+pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| ProduceRequest {
         transactional_id: None,
-        acks: dice.mostly(&[-1, 1], &[2, -2]),
+        acks: random.mostly(&[-1, 1], &[2, -2]),
         timeout_ms: 30_000,
-        topic_data: produced(dice, side),
+        topic_data: produced(random, side),
     };
-    lockstep.ask(dice, Effect::Writes, make, tidy_produced);
+    lockstep.ask(random, Effect::Writes, make, tidy_produced);
 }
 
 pub(crate) fn tidy_produced(side: &Side, response: &mut ProduceResponse) {
@@ -64,26 +65,26 @@ pub(crate) fn tidy_produced(side: &Side, response: &mut ProduceResponse) {
         .sort_by_cached_key(|topic| (topic.name.clone(), side.common_name(&topic.topic_id.to_string())));
     for topic in &mut response.responses {
         topic.partition_responses.sort_by_key(|partition| (partition.index, partition.error_code));
-        // We refuse a batch in words, and tell the start of a log more often.
-        for refused in topic.partition_responses.iter_mut().filter(|partition| partition.base_offset < 0) {
-            (refused.error_message, refused.log_start_offset) = (None, -1);
+        // For a rejected batch, Milena includes an error message, and includes the log start offset in more cases.
+        for rejected in topic.partition_responses.iter_mut().filter(|partition| partition.base_offset < 0) {
+            (rejected.error_message, rejected.log_start_offset) = (None, -1);
         }
     }
 }
 
-/// Produces without an answer. The next answer on the connection shows what came of it: offsets, or that it ended.
-pub(crate) fn produce_unanswered(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let version = lockstep.version::<ProduceRequest>(dice);
+/// Produces with `acks=0`. The next request on the connection shows the result: new offsets, or a closed connection.
+pub(crate) fn produce_unanswered(lockstep: &mut Lockstep, random: &mut Dice) {
+    let version = lockstep.version::<ProduceRequest>(random);
     for side in [&mut lockstep.theirs, &mut lockstep.ours] {
-        let topic_data = produced(&mut dice.clone(), side);
+        let topic_data = produced(&mut random.clone(), side);
         let request = ProduceRequest { transactional_id: None, acks: 0, timeout_ms: 30_000, topic_data };
         side.send(&frame::request_bytes(7, version, &request));
     }
-    list_latest(lockstep, dice);
+    list_latest(lockstep, random);
 }
 
-/// Asks where the partitions of all topics end.
-fn list_latest(lockstep: &mut Lockstep, dice: &mut Dice) {
+/// Lists the end offsets of the partitions of all topics.
+fn list_latest(lockstep: &mut Lockstep, random: &mut Dice) {
     let partition =
         |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp: -1 };
     let topic =
@@ -94,39 +95,39 @@ fn list_latest(lockstep: &mut Lockstep, dice: &mut Dice) {
         topics: topics::NAMES.iter().map(topic).collect(),
         timeout_ms: 30_000,
     };
-    lockstep.ask(dice, Effect::Writes, make, tidy_listed);
+    lockstep.ask(random, Effect::Writes, make, tidy_listed);
 }
 
-/// One topic at a time: of a partition that is named twice Apache Kafka drops the first records.
-fn produced(dice: &mut Dice, side: &Side) -> Vec<TopicProduceData> {
-    let name = topics::name(dice);
-    let mut partition_data: Vec<_> = (0..dice.of(&[1, 1, 2]))
+/// Returns data for one topic. If a partition is in a request twice, Apache Kafka drops its first records.
+fn produced(random: &mut Dice, side: &Side) -> Vec<TopicProduceData> {
+    let name = topics::name(random);
+    let mut partition_data: Vec<_> = (0..random.of(&[1, 1, 2]))
         .map(|_| PartitionProduceData {
-            index: partition(dice),
-            records: record_set(dice).map(Records::Bytes),
+            index: partition(random),
+            records: record_set(random).map(Records::Bytes),
         })
         .collect();
     partition_data.sort_by_key(|data| data.index);
     partition_data.dedup_by_key(|data| data.index);
-    // Null records make Apache Kafka forget the other partitions too.
+    // With null records, Apache Kafka also drops the other partitions.
     if let Some(null) = partition_data.iter().position(|data| data.records.is_none()) {
         partition_data = vec![partition_data.swap_remove(null)];
     }
     vec![TopicProduceData { name: name.into(), topic_id: side.topic_id(name), partition_data }]
 }
 
-fn record_set(dice: &mut Dice) -> Option<Bytes> {
-    match dice.below(40) {
+fn record_set(random: &mut Dice) -> Option<Bytes> {
+    match random.below(40) {
         0 => None,
         1 => Some(Bytes::new()),
-        2 => Some([batch(dice), batch(dice)].concat().into()),
-        3 => Some(batch(dice).slice(..dice.of(&[1, 12, 17, 60, 61]))),
-        4..=8 => Some(broken(dice)),
-        _ => Some(batch(dice)),
+        2 => Some([batch(random), batch(random)].concat().into()),
+        3 => Some(batch(random).slice(..random.of(&[1, 12, 17, 60, 61]))),
+        4..=8 => Some(broken(random)),
+        _ => Some(batch(random)),
     }
 }
 
-fn batch(dice: &mut Dice) -> Bytes {
+fn batch(random: &mut Dice) -> Bytes {
     let compressions = [
         Compression::None,
         Compression::None,
@@ -135,35 +136,35 @@ fn batch(dice: &mut Dice) -> Bytes {
         Compression::Lz4,
         Compression::Zstd,
     ];
-    let mut builder = BatchBuilder::default().compression(dice.of(&compressions));
-    if dice.percent(30) {
-        let (id, epoch) = (dice.of(PRODUCERS), dice.mostly(&[0], &[1, 2, -1]));
-        let sequence = dice.mostly(&[0, 1, 2, 3, 4, 5, 6], &[-1, i32::MAX]);
+    let mut builder = BatchBuilder::default().compression(random.of(&compressions));
+    if random.percent(30) {
+        let (id, epoch) = (random.of(PRODUCERS), random.mostly(&[0], &[1, 2, -1]));
+        let sequence = random.mostly(&[0, 1, 2, 3, 4, 5, 6], &[-1, i32::MAX]);
         builder = builder.producer(ProducerId(id), ProducerEpoch(epoch), sequence);
     }
-    let records = dice.mostly(&[1, 1, 2, 3], &[0, 20]);
+    let records = random.mostly(&[1, 1, 2, 3], &[0, 20]);
     for number in 0..records {
         let timestamp =
-            Timestamp(dice.mostly(&[*START_MS + dice.clone().between(0, SPAN_MS)], &[-1, -2, *START_MS]));
-        let key = format!("key {}", dice.below(4));
-        let value = format!("value {number}").repeat(dice.of(&[0, 1, 20]));
-        let header = ("header", dice.percent(50).then_some(&b"h"[..]));
+            Timestamp(random.mostly(&[*START_MS + random.clone().between(0, SPAN_MS)], &[-1, -2, *START_MS]));
+        let key = format!("key {}", random.below(4));
+        let value = format!("value {number}").repeat(random.of(&[0, 1, 20]));
+        let header = ("header", random.percent(50).then_some(&b"h"[..]));
         builder.push(NewRecord {
             timestamp,
-            key: dice.percent(70).then_some(key.as_bytes()),
-            value: dice.percent(80).then_some(value.as_bytes()),
-            headers: if dice.percent(20) { std::slice::from_ref(&header) } else { &[] },
+            key: random.percent(70).then_some(key.as_bytes()),
+            value: random.percent(80).then_some(value.as_bytes()),
+            headers: if random.percent(20) { std::slice::from_ref(&header) } else { &[] },
         });
     }
     builder.build().into_bytes()
 }
 
-/// A batch with one byte changed, its checksum made good again more often than not.
-fn broken(dice: &mut Dice) -> Bytes {
-    let mut bytes = batch(dice).to_vec();
-    let at = dice.of(BROKEN_BYTES).min(bytes.len() - 1);
-    bytes[at] = bytes[at].wrapping_add(dice.of(&[1, 2, 4, 8, 16, 32, 128, 255]));
-    if dice.percent(70) {
+/// Returns a batch with one corrupted byte. The CRC is usually recomputed.
+fn broken(random: &mut Dice) -> Bytes {
+    let mut bytes = batch(random).to_vec();
+    let at = random.of(BROKEN_BYTES).min(bytes.len() - 1);
+    bytes[at] = bytes[at].wrapping_add(random.of(&[1, 2, 4, 8, 16, 32, 128, 255]));
+    if random.percent(70) {
         let crc = milena_protocol::records::crc_of(&bytes);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     }
@@ -171,32 +172,32 @@ fn broken(dice: &mut Dice) -> Bytes {
 }
 
 /// Fetches once, without a session.
-pub(crate) fn fetch(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| FetchRequest {
+pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| FetchRequest {
         max_wait_ms: 0,
-        min_bytes: dice.mostly(&[0, 1, 1000], &[-1, i32::MAX, i32::MIN]),
-        max_bytes: dice.mostly(&[i32::MAX, 1 << 20], &[0, 1, 200, -1, i32::MIN]),
-        isolation_level: dice.mostly(&[0, 1], &[2, -1]),
-        session_epoch: dice.mostly(&[-1], &[0, 1]),
-        session_id: dice.mostly(&[0], &[77]),
-        topics: dice.several(2, |dice| {
-            let name = topics::name(dice);
-            let partitions = dice.several(3, fetched);
+        min_bytes: random.mostly(&[0, 1, 1000], &[-1, i32::MAX, i32::MIN]),
+        max_bytes: random.mostly(&[i32::MAX, 1 << 20], &[0, 1, 200, -1, i32::MIN]),
+        isolation_level: random.mostly(&[0, 1], &[2, -1]),
+        session_epoch: random.mostly(&[-1], &[0, 1]),
+        session_id: random.mostly(&[0], &[77]),
+        topics: random.several(2, |random| {
+            let name = topics::name(random);
+            let partitions = random.several(3, fetched);
             FetchTopic { topic: name.into(), topic_id: side.topic_id(name), partitions }
         }),
         ..FetchRequest::default()
     };
-    lockstep.ask(dice, Effect::Reads, make, tidy_fetched);
+    lockstep.ask(random, Effect::Reads, make, tidy_fetched);
 }
 
-/// Brings an answer into an order, and its records into words.
+/// Sorts a fetch response and converts its records to text.
 pub(crate) fn tidy_fetched(side: &Side, response: &mut FetchResponse) {
     // Session ids are random.
     response.session_id = response.session_id.signum().abs();
     response
         .responses
         .sort_by_cached_key(|topic| (topic.topic.clone(), side.common_name(&topic.topic_id.to_string())));
-    // In a session, what changed moves to the end, so a topic comes in pieces.
+    // In a session, changed partitions move to the end, so a topic can appear several times.
     response.responses.dedup_by(|later, topic| {
         let is_same = (&later.topic, later.topic_id) == (&topic.topic, topic.topic_id);
         if is_same {
@@ -208,32 +209,32 @@ pub(crate) fn tidy_fetched(side: &Side, response: &mut FetchResponse) {
         topic.partitions.sort_by_key(|partition| (partition.partition_index, partition.error_code));
         for partition in &mut topic.partitions {
             partition.records = partition.records.take().map(|records| described(records).into());
-            // Apache Kafka also names transactions that begin behind the last record of the answer.
+            // Apache Kafka also lists transactions that begin after the last record of the response.
             let end = partition.last_stable_offset;
             if let Some(aborted) = &mut partition.aborted_transactions {
                 aborted.retain(|transaction| transaction.first_offset < end);
-                // It lists them by their ends.
+                // Apache Kafka orders them by their end offsets.
                 aborted.sort_by_key(|transaction| transaction.first_offset);
             }
-            // Apache Kafka says null where a batch does not fit.
+            // Apache Kafka returns null if no batch fits.
             let has_none = partition.aborted_transactions.as_ref().is_some_and(Vec::is_empty);
             partition.aborted_transactions.take_if(|_| has_none && partition.error_code == 0);
         }
     }
 }
 
-pub(crate) fn fetched(dice: &mut Dice) -> FetchPartition {
+pub(crate) fn fetched(random: &mut Dice) -> FetchPartition {
     FetchPartition {
-        partition: partition(dice),
-        current_leader_epoch: dice.mostly(&[-1, 0], &[1, i32::MAX, -2]),
-        fetch_offset: offset(dice),
-        last_fetched_epoch: dice.mostly(&[-1], &[0, 1, -2]),
-        partition_max_bytes: dice.mostly(&[1 << 20, 300], &[0, 1, -1, i32::MAX, i32::MIN]),
+        partition: partition(random),
+        current_leader_epoch: random.mostly(&[-1, 0], &[1, i32::MAX, -2]),
+        fetch_offset: offset(random),
+        last_fetched_epoch: random.mostly(&[-1], &[0, 1, -2]),
+        partition_max_bytes: random.mostly(&[1 << 20, 300], &[0, 1, -1, i32::MAX, i32::MIN]),
         ..FetchPartition::default()
     }
 }
 
-/// Whole batches as text: headers, and records after decompression. Where a batch was cut off does not matter.
+/// Formats the complete batches as text: headers and decompressed records. A truncated last batch is ignored.
 fn described(records: Records) -> Bytes {
     let mut text = String::new();
     for batch in batches(records.into_bytes().unwrap()).map_while(Result::ok) {
@@ -248,23 +249,23 @@ fn described(records: Records) -> Bytes {
 }
 
 /// Deletes records at the start of partitions.
-pub(crate) fn delete(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let topic = |dice: &mut Dice, name: &str| DeleteRecordsTopic {
+pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
+    let topic = |random: &mut Dice, name: &str| DeleteRecordsTopic {
         name: name.into(),
-        // Of a partition that is named twice Apache Kafka takes the last offset alone.
-        partitions: partitions(dice)
+        // If a partition is in the request twice, Apache Kafka uses only the last offset.
+        partitions: partitions(random)
             .into_iter()
             .map(|partition_index| {
-                let offset = dice.mostly(&[0, 1, 2, 5], &[-1, -2, i64::MAX, i64::MIN]);
+                let offset = random.mostly(&[0, 1, 2, 5], &[-1, -2, i64::MAX, i64::MIN]);
                 DeleteRecordsPartition { partition_index, offset }
             })
             .collect(),
     };
-    let make = |dice: &mut Dice, _: &Side| DeleteRecordsRequest {
-        topics: topics::names(dice).into_iter().map(|name| topic(dice, name)).collect(),
+    let make = |random: &mut Dice, _: &Side| DeleteRecordsRequest {
+        topics: topics::names(random).into_iter().map(|name| topic(random, name)).collect(),
         timeout_ms: 30_000,
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, response| {
+    lockstep.ask(random, Effect::Writes, make, |_, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| partition.partition_index);
@@ -273,14 +274,14 @@ pub(crate) fn delete(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Looks offsets up by time and by special timestamps.
-pub(crate) fn list_offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| ListOffsetsRequest {
+pub(crate) fn list_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| ListOffsetsRequest {
         replica_id: -1,
-        isolation_level: dice.mostly(&[0, 1], &[2, -1]),
-        topics: topics::names(dice).into_iter().map(|name| listed(dice, name)).collect(),
+        isolation_level: random.mostly(&[0, 1], &[2, -1]),
+        topics: topics::names(random).into_iter().map(|name| listed(random, name)).collect(),
         timeout_ms: 30_000,
     };
-    lockstep.ask(dice, Effect::Reads, make, tidy_listed);
+    lockstep.ask(random, Effect::Reads, make, tidy_listed);
 }
 
 fn tidy_listed(_: &Side, response: &mut ListOffsetsResponse) {
@@ -290,36 +291,36 @@ fn tidy_listed(_: &Side, response: &mut ListOffsetsResponse) {
     }
 }
 
-fn listed(dice: &mut Dice, name: &str) -> ListOffsetsTopic {
-    let mut wanted = partitions(dice);
-    if dice.percent(5) {
-        wanted.push(wanted[0]);
+fn listed(random: &mut Dice, name: &str) -> ListOffsetsTopic {
+    let mut indexes = partitions(random);
+    if random.percent(5) {
+        indexes.push(indexes[0]);
     }
     let partition = |partition_index: i32| ListOffsetsPartition {
         partition_index,
-        current_leader_epoch: dice.mostly(&[-1, 0], &[1, 7, -2]),
-        timestamp: match dice.below(3) {
-            0 => dice.mostly(&[-1, -2, -3, -4, -5], &[-6, -7, i64::MIN, i64::MAX]),
-            _ => dice.mostly(&[*START_MS + dice.clone().between(-1, SPAN_MS)], &[0]),
+        current_leader_epoch: random.mostly(&[-1, 0], &[1, 7, -2]),
+        timestamp: match random.below(3) {
+            0 => random.mostly(&[-1, -2, -3, -4, -5], &[-6, -7, i64::MIN, i64::MAX]),
+            _ => random.mostly(&[*START_MS + random.clone().between(-1, SPAN_MS)], &[0]),
         },
     };
-    ListOffsetsTopic { name: name.into(), partitions: wanted.into_iter().map(partition).collect() }
+    ListOffsetsTopic { name: name.into(), partitions: indexes.into_iter().map(partition).collect() }
 }
 
-/// Asks where leader epochs ended.
-pub(crate) fn epochs(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| OffsetForLeaderEpochRequest {
-        replica_id: dice.mostly(&[-1], &[-2]),
-        topics: dice.several(2, |dice| OffsetForLeaderTopic {
-            topic: topics::name(dice).into(),
-            partitions: dice.several(3, |dice| OffsetForLeaderPartition {
-                partition: partition(dice),
-                current_leader_epoch: dice.mostly(&[-1, 0], &[1, -2, i32::MAX]),
-                leader_epoch: dice.mostly(&[0], &[-2, -1, 1, i32::MAX]),
+/// Looks up the end offsets of leader epochs.
+pub(crate) fn epochs(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| OffsetForLeaderEpochRequest {
+        replica_id: random.mostly(&[-1], &[-2]),
+        topics: random.several(2, |random| OffsetForLeaderTopic {
+            topic: topics::name(random).into(),
+            partitions: random.several(3, |random| OffsetForLeaderPartition {
+                partition: partition(random),
+                current_leader_epoch: random.mostly(&[-1, 0], &[1, -2, i32::MAX]),
+                leader_epoch: random.mostly(&[0], &[-2, -1, 1, i32::MAX]),
             }),
         }),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         response.topics.sort_by(|a, b| a.topic.cmp(&b.topic));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| (partition.partition, partition.error_code));
@@ -327,34 +328,34 @@ pub(crate) fn epochs(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-/// Asks for an id as a producer.
-pub(crate) fn init_producer(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| InitProducerIdRequest {
-        transactional_id: dice.percent(10).then(|| "".into()),
-        transaction_timeout_ms: dice.mostly(&[60_000], &[0, -1, i32::MAX, i32::MIN]),
-        producer_id: dice.mostly(&[-1], &[0, 5, -2, i64::MAX]),
-        producer_epoch: dice.mostly(&[-1], &[0, 3, -2, i16::MAX]),
+/// Requests a producer id.
+pub(crate) fn init_producer(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| InitProducerIdRequest {
+        transactional_id: random.percent(10).then(|| "".into()),
+        transaction_timeout_ms: random.mostly(&[60_000], &[0, -1, i32::MAX, i32::MIN]),
+        producer_id: random.mostly(&[-1], &[0, 5, -2, i64::MAX]),
+        producer_epoch: random.mostly(&[-1], &[0, 3, -2, i16::MAX]),
         ..InitProducerIdRequest::default()
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, _| {});
+    lockstep.ask(random, Effect::Writes, make, |_, _| {});
 }
 
 /// Describes the producers of partitions.
-pub(crate) fn describe_producers(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeProducersRequest {
-        topics: dice.several(2, |dice| TopicRequest {
-            name: topics::name(dice).into(),
-            partition_indexes: dice.several(3, partition),
+pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeProducersRequest {
+        topics: random.several(2, |random| TopicRequest {
+            name: topics::name(random).into(),
+            partition_indexes: random.several(3, partition),
         }),
     };
-    lockstep.ask(dice, Effect::Reads, make, tidy_producers);
+    lockstep.ask(random, Effect::Reads, make, tidy_producers);
 }
 
 pub(crate) fn tidy_producers(_: &Side, response: &mut DescribeProducersResponse) {
     response.topics.sort_by(|a, b| a.name.cmp(&b.name));
     for topic in &mut response.topics {
         topic.partitions.sort_by_key(|partition| partition.partition_index);
-        // What is named twice we answer once.
+        // Milena returns a duplicate entry only once.
         topic.partitions.dedup_by_key(|partition| partition.partition_index);
         for partition in &mut topic.partitions {
             partition.active_producers.sort_by_key(|producer| producer.producer_id);

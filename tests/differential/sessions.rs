@@ -1,4 +1,4 @@
-//! Fetch sessions (KIP-227): opened, continued with more and fewer partitions, closed, and continued wrongly.
+//! Random fetch session requests (KIP-227): opening, adding and removing partitions, closing, and invalid continuations.
 
 use milena_protocol::messages::FetchRequest;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
@@ -9,15 +9,15 @@ use crate::records;
 use crate::side::Side;
 use crate::topics;
 
-/// The epoch that opens a session, and that which closes it.
+/// The epochs that open and close a session.
 const OPENS: i32 = 0;
 const CLOSES: i32 = -1;
-/// Versions with sessions: topics by name in the first two, by id in the others.
+/// Fetch versions with sessions. The first two use topic names, and the others use topic ids.
 const VERSIONS: &[i16] = &[7, 12, 13, 18];
-/// A session that no broker has.
+/// A session id that no broker has assigned.
 const NO_SESSION: i32 = 77;
 
-/// Where a reader is in its session. Both brokers come to the same epoch with ids of their own.
+/// The state of a reader's fetch session. Both brokers have the same epoch but different session ids.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Session {
     pub(crate) id: i32,
@@ -26,33 +26,33 @@ pub(crate) struct Session {
 }
 
 /// Fetches in a session.
-pub(crate) fn fetch(lockstep: &mut Lockstep, dice: &mut Dice) {
+pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
     let Session { id, epoch, version } = lockstep.theirs.session;
-    let epoch = match dice.below(20) {
+    let epoch = match random.below(20) {
         _ if id == 0 => OPENS,
         0 => OPENS,
         1 => CLOSES,
-        2 => dice.of(&[epoch - 1, epoch + 1, i32::MAX, i32::MIN, -2]),
+        2 => random.of(&[epoch - 1, epoch + 1, i32::MAX, i32::MIN, -2]),
         _ => epoch,
     };
-    let opens = dice.of(VERSIONS);
-    let version = if epoch == OPENS { opens } else { dice.mostly(&[version; 8], VERSIONS) };
-    let is_known = !dice.percent(2);
-    let make = |dice: &mut Dice, side: &Side| FetchRequest {
+    let opens = random.of(VERSIONS);
+    let version = if epoch == OPENS { opens } else { random.mostly(&[version; 8], VERSIONS) };
+    let is_known = !random.percent(2);
+    let make = |random: &mut Dice, side: &Side| FetchRequest {
         max_bytes: i32::MAX,
         session_id: if is_known { side.session.id } else { NO_SESSION },
         session_epoch: epoch,
-        topics: if dice.percent(60) { dice.several(3, |dice| asked(dice, side)) } else { Vec::new() },
-        forgotten_topics_data: if dice.percent(20) {
-            dice.several(2, |dice| forgotten(dice, side))
+        topics: if random.percent(60) { random.several(3, |random| asked(random, side)) } else { Vec::new() },
+        forgotten_topics_data: if random.percent(20) {
+            random.several(2, |random| forgotten(random, side))
         } else {
             Vec::new()
         },
         ..FetchRequest::default()
     };
-    // It moves the session on, so it cannot be asked again.
-    let answers = lockstep.ask_at((version, Effect::Writes), dice, make, records::tidy_fetched);
-    let Some((theirs, ours)) = answers else { return };
+    // The request advances the session epoch, so it cannot be repeated.
+    let responses = lockstep.ask_at((version, Effect::Writes), random, make, records::tidy_fetched);
+    let Some((theirs, ours)) = responses else { return };
     for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
         if response.error_code == 0 {
             side.session = Session { id: response.session_id, epoch: epoch.wrapping_add(1), version };
@@ -60,17 +60,17 @@ pub(crate) fn fetch(lockstep: &mut Lockstep, dice: &mut Dice) {
     }
 }
 
-fn asked(dice: &mut Dice, side: &Side) -> FetchTopic {
-    // A name longer than any topic's ends a session here, so that what it holds is bounded.
-    let name = dice.mostly(topics::NAMES, &["", "käse", "fleet_truck.gps", "eta.9"]);
-    // Which partition comes first is up to the broker, so none may lack room.
+fn asked(random: &mut Dice, side: &Side) -> FetchTopic {
+    // Avoid overlong names: Milena closes the session for them, to limit the session's memory.
+    let name = random.mostly(topics::NAMES, &["", "käse", "fleet_truck.gps", "eta.9"]);
+    // The order of the partitions depends on the broker, so give each enough space.
     let roomy = |partition| FetchPartition { partition_max_bytes: 1 << 20, ..partition };
-    let partitions = dice.several(3, records::fetched).into_iter().map(roomy).collect();
+    let partitions = random.several(3, records::fetched).into_iter().map(roomy).collect();
     FetchTopic { topic: name.into(), topic_id: side.topic_id(name), partitions }
 }
 
-fn forgotten(dice: &mut Dice, side: &Side) -> ForgottenTopic {
-    let name = topics::name(dice);
-    let partitions = dice.several(3, records::partition);
+fn forgotten(random: &mut Dice, side: &Side) -> ForgottenTopic {
+    let name = topics::name(random);
+    let partitions = random.several(3, records::partition);
     ForgottenTopic { topic: name.into(), topic_id: side.topic_id(name), partitions }
 }

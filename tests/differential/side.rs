@@ -1,4 +1,4 @@
-//! One of the two brokers: its connections, and what it calls things that the other calls differently.
+//! One of the two brokers: its connections, and the ids and names that differ from the other broker's.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -17,24 +17,24 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
     ("log.segment.bytes", "1048576"),
     ("transaction.state.log.num.partitions", "2"),
-    // What a broker does by the clock would not come at the same step.
+    // Disable timer-driven work, which would not happen at the same step on both brokers.
     ("log.cleaner.backoff.ms", "86400000"),
     ("log.initial.task.delay.ms", "86400000"),
 ];
 
-/// What a broker answers.
+/// A broker's reaction to a request.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Answer<R> {
     Response(R),
     Closed,
 }
 
-/// The producer that has a transactional id.
+/// The current producer of a transactional id.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Speaker {
     pub(crate) producer: i64,
     pub(crate) epoch: i16,
-    /// Of its next batch.
+    /// The sequence of its next batch.
     pub(crate) sequence: i32,
     pub(crate) last_offset: i64,
 }
@@ -44,13 +44,13 @@ pub(crate) struct Side {
     pub(crate) broker: TestBroker,
     stream: TcpStream,
     topic_ids: BTreeMap<String, Uuid>,
-    /// Its own words, and those of the comparison.
+    /// Maps broker-specific words, such as ids and ports, to the common names that are compared.
     words: BTreeMap<String, String>,
     members: BTreeMap<usize, String>,
     generations: BTreeMap<&'static str, i32>,
     clients: BTreeMap<usize, TcpStream>,
     speakers: BTreeMap<&'static str, Speaker>,
-    /// The fetch session of the one reader that has one.
+    /// The fetch session of the only reader that uses one.
     pub(crate) session: Session,
 }
 
@@ -63,20 +63,20 @@ impl Side {
         for port in broker.ports() {
             words.insert(port.to_string(), "<port>".to_owned());
         }
-        let (topic_ids, members, generations, clients, speakers, session) = Default::default();
-        Ok(Self { broker, stream, topic_ids, words, members, generations, clients, speakers, session })
+        let (topic_ids, members, generations, clients, producers, session) = Default::default();
+        Ok(Self { broker, stream, topic_ids, words, members, generations, clients, speakers: producers, session })
     }
 
     pub(crate) fn flavor(&self) -> Flavor {
         self.broker.flavor()
     }
 
-    /// Sends a request and waits for what comes back; a closed connection is opened again.
+    /// Sends a request and waits for the response. Reconnects if the broker closes the connection.
     pub(crate) fn exchange<R: Request>(&mut self, version: i16, request: &R) -> Answer<R::Response> {
         self.exchange_bytes::<R>(&frame::request_bytes(7, version, request), version)
     }
 
-    /// The same with the bytes of a request.
+    /// Like `exchange`, for an encoded request.
     pub(crate) fn exchange_bytes<R: Request>(&mut self, request: &[u8], version: i16) -> Answer<R::Response> {
         match self.round_trip(request) {
             Ok(bytes) => Answer::Response(decode::<R>(bytes, version, self.flavor())),
@@ -87,7 +87,7 @@ impl Side {
         }
     }
 
-    /// The same with bytes that may be no request, and whatever comes back as text.
+    /// Sends bytes that need not be a valid request, and returns the raw response as text.
     pub(crate) fn exchange_raw(&mut self, request: &[u8]) -> String {
         match self.round_trip(request) {
             Ok(bytes) => format!("{bytes:?}"),
@@ -98,7 +98,7 @@ impl Side {
         }
     }
 
-    /// Sends a request that has no answer.
+    /// Sends a request that has no response.
     pub(crate) fn send(&mut self, request: &[u8]) {
         // A connection that breaks here is seen as closed by the next request.
         self.stream.write_all(request).ok();
@@ -110,15 +110,15 @@ impl Side {
     }
 
     fn reconnect(&mut self) {
-        self.stream = frame::connect(&self.broker.bootstrap()).expect("a broker that listens");
+        self.stream = frame::connect(&self.broker.bootstrap()).expect("connect to the broker");
     }
 
-    /// The id of the topic of this name, the last one where it was deleted.
+    /// Returns the id of the topic with this name. For a deleted topic, returns its last id.
     pub(crate) fn topic_id(&self, name: &str) -> Uuid {
         self.topic_ids.get(name).copied().unwrap_or_else(|| Uuid::from_u128(0x00de_ad00 + name.len() as u128))
     }
 
-    /// Remembers the id of a topic that was just seen.
+    /// Records the current id of a topic.
     pub(crate) fn learn_topic(&mut self, name: &str, id: Uuid) {
         if self.topic_ids.insert(name.to_owned(), id) != Some(id) {
             let count =
@@ -127,12 +127,12 @@ impl Side {
         }
     }
 
-    /// The member id that was given to the client in `slot`.
+    /// Returns the member id that was assigned to the client in `slot`.
     pub(crate) fn member(&self, slot: usize) -> String {
         self.members.get(&slot).cloned().unwrap_or_default()
     }
 
-    /// Remembers the member id of the client in `slot`.
+    /// Records the member id of the client in `slot`.
     pub(crate) fn learn_member(&mut self, slot: usize, member: &str) {
         if !member.is_empty() && self.members.insert(slot, member.to_owned()).as_deref() != Some(member) {
             let count =
@@ -141,34 +141,34 @@ impl Side {
         }
     }
 
-    /// The generation in which a client of the group was last.
+    /// Returns the last generation that a client of the group joined.
     pub(crate) fn generation(&self, group: &str) -> i32 {
         self.generations.get(group).copied().unwrap_or(1)
     }
 
-    /// Remembers the generation of a group.
+    /// Records the generation of a group.
     pub(crate) fn learn_generation(&mut self, group: &'static str, generation: i32) {
         self.generations.insert(group, generation);
     }
 
-    /// The producer of a transactional id.
+    /// Returns the current producer of a transactional id.
     pub(crate) fn speaker(&self, id: &str) -> Speaker {
         self.speakers.get(id).copied().unwrap_or(transactions::NOBODY)
     }
 
-    /// Remembers which producer has a transactional id. In a new epoch its sequence begins anew.
+    /// Records the producer of a transactional id. The sequence restarts in a new epoch.
     pub(crate) fn learn_speaker(&mut self, id: &'static str, producer: i64, epoch: i16) {
-        let known = self.speaker(id);
-        if (known.producer, known.epoch) != (producer, epoch) {
-            self.speakers.insert(id, Speaker { producer, epoch, sequence: 0, ..known });
+        let current = self.speaker(id);
+        if (current.producer, current.epoch) != (producer, epoch) {
+            self.speakers.insert(id, Speaker { producer, epoch, sequence: 0, ..current });
         }
     }
 
-    /// A batch of one record was taken, unless it had been before.
+    /// Advances the sequence after a one-record batch was accepted, unless the batch was a duplicate.
     pub(crate) fn advance_speaker(&mut self, id: &'static str, offset: i64) {
-        let known = self.speaker(id);
-        if offset > known.last_offset {
-            self.speakers.insert(id, Speaker { sequence: known.sequence + 1, last_offset: offset, ..known });
+        let current = self.speaker(id);
+        if offset > current.last_offset {
+            self.speakers.insert(id, Speaker { sequence: current.sequence + 1, last_offset: offset, ..current });
         }
     }
 
@@ -178,12 +178,12 @@ impl Side {
         let stream = self
             .clients
             .entry(slot)
-            .or_insert_with(|| frame::connect(&address).expect("a broker that listens"));
-        // A connection that breaks here is seen as closed by whoever waits for the answer.
+            .or_insert_with(|| frame::connect(&address).expect("connect to the broker"));
+        // A write error shows up as a closed connection when the response is read.
         stream.write_all(request).ok();
     }
 
-    /// What has arrived for the client in `slot`: nothing yet, a closed connection, or an answer.
+    /// Polls the connection of the client in `slot`. Returns `None` if nothing has arrived, and `Some(None)` if it was closed.
     pub(crate) fn arrived(&mut self, slot: usize) -> Option<Option<Bytes>> {
         match pending::poll(self.clients.get_mut(&slot)?) {
             Ok(None) => None,
@@ -195,17 +195,17 @@ impl Side {
         }
     }
 
-    /// Ends the connection of the client in `slot`.
+    /// Closes the connection of the client in `slot`.
     pub(crate) fn hang_up(&mut self, slot: usize) {
         self.clients.remove(&slot);
     }
 
-    /// What the comparison calls `word`.
+    /// Returns the common name for `word`.
     pub(crate) fn common_name(&self, word: &str) -> String {
         self.words.get(word).cloned().unwrap_or_else(|| word.to_owned())
     }
 
-    /// `text` with this side's own words replaced.
+    /// Returns `text` with broker-specific words replaced by their common names.
     pub(crate) fn common_text(&self, text: &str) -> String {
         let mut common = String::with_capacity(text.len());
         let mut rest = text;
@@ -233,7 +233,7 @@ impl Side {
 
 const NIL: &str = "00000000-0000-0000-0000-000000000000";
 
-/// Whether it is a member id: what the client calls itself, and a UUID.
+/// Returns true if `word` looks like a member id: a client id followed by a UUID.
 fn ends_with_uuid(word: &str) -> bool {
     word.len()
         .checked_sub(NIL.len())
@@ -246,7 +246,7 @@ fn is_uuid(word: &str) -> bool {
 }
 
 pub(crate) fn decode<R: Request>(bytes: Bytes, version: i16, flavor: Flavor) -> R::Response {
-    let shown = bytes.clone();
+    let original = bytes.clone();
     frames::decode_response::<R>(bytes, version)
-        .unwrap_or_else(|error| panic!("{} {version} of {flavor:?}: {error} in {shown:?}", R::NAME))
+        .unwrap_or_else(|error| panic!("{} {version} of {flavor:?}: {error} in {original:?}", R::NAME))
 }

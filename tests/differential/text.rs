@@ -1,11 +1,11 @@
-//! Answers as text: what may differ is masked, and of what does differ the place is shown.
+//! Helpers for responses as text: masking the parts that may differ, and locating a difference.
 
-/// Fields whose text is each broker's own; only whether there is one is compared.
+/// Fields whose text is specific to each broker. Only their presence is compared.
 const OWN_WORDS: &[&str] = &["error_message: Some(", "documentation: Some("];
-/// Bytes shown before the first difference and after it, and those that tell kinds of differences apart.
+/// Bytes of context to print before and after the first difference, and bytes that identify the kind of difference.
 const SHOWN: (usize, usize, usize) = (400, 200, 24);
 
-/// `text` without what may differ in any answer: error messages, and the clock.
+/// Returns `text` with error messages and broker timestamps masked.
 pub(crate) fn masked(text: &str) -> String {
     let mut masked = text.to_owned();
     for field in OWN_WORDS {
@@ -25,7 +25,7 @@ fn mask_strings(text: &str, field: &str) -> String {
     masked
 }
 
-/// Length of the quoted string that `text` begins with.
+/// Returns the length of the quoted string at the start of `text`.
 fn quoted_len(text: &str) -> usize {
     let mut escaped = false;
     for (at, c) in text.char_indices().skip(1) {
@@ -38,7 +38,7 @@ fn quoted_len(text: &str) -> usize {
     text.len()
 }
 
-/// Timestamps of the brokers' clocks lie after those that requests carry.
+/// Masks timestamps from a broker's clock, which are later than all timestamps in requests.
 fn mask_clock(text: &str) -> String {
     let mut masked = String::with_capacity(text.len());
     let mut rest = text;
@@ -55,7 +55,7 @@ fn mask_clock(text: &str) -> String {
     masked
 }
 
-/// What tells the first difference of two texts from others, and both texts around it.
+/// Returns a key for the kind of the first difference between two texts, and both texts around that difference.
 pub(crate) fn difference(theirs: &str, ours: &str) -> (String, String) {
     let same = theirs.bytes().zip(ours.bytes()).take_while(|(a, b)| a == b).count();
     let part = |text: &str, before: usize, after: usize| {

@@ -1,4 +1,5 @@
-//! Topics: created, grown, deleted and described, with names, counts and assignments that are right, odd or wrong.
+//! Random requests that create, expand, delete and describe topics, with valid, unusual and invalid names, counts and
+//! assignments.
 
 use milena_protocol::messages::create_partitions::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use milena_protocol::messages::create_topics::{
@@ -18,42 +19,42 @@ use crate::lockstep::{Effect, Lockstep};
 use crate::side::Side;
 use milena_tests::Dice;
 
-/// Names that topics of a run have.
+/// The topic names of a run.
 pub(crate) const NAMES: &[&str] = &["alpha", "beta", "gamma", "delta", "fleet.truck.gps", "eta_9"];
-/// Names that no topic may have, that collide with one of [`NAMES`], or that belong to the broker.
+/// Names that are invalid or that collide with one of [`NAMES`].
 const ODD_NAMES: &[&str] =
     &["", ".", "..", "no topic", "fleet_truck.gps", "fleet.truck_gps", "käse", "a/b", "eta.9", LONGER];
-/// One character longer than a name may be.
+/// One character longer than the maximum length of a topic name.
 const LONGER: &str = "n23456789n123456789n123456789n123456789n123456789n123456789n123456789n123456789n123456789\
 n123456789n123456789n123456789n123456789n123456789n123456789n123456789n123456789n123456789n123456789\
 n123456789n123456789n123456789n123456789n123456789n1234567890";
 
-/// A name: most often one of a topic that may exist.
-pub(crate) fn name(dice: &mut Dice) -> &'static str {
-    dice.mostly(NAMES, ODD_NAMES)
+/// Returns a random topic name, usually a valid one.
+pub(crate) fn name(random: &mut Dice) -> &'static str {
+    random.mostly(NAMES, ODD_NAMES)
 }
 
-/// One or two names.
-pub(crate) fn names(dice: &mut Dice) -> Vec<&'static str> {
-    let mut names = vec![name(dice), name(dice)];
-    names.truncate(dice.of(&[1, 1, 2]));
+/// Returns one or two random topic names.
+pub(crate) fn names(random: &mut Dice) -> Vec<&'static str> {
+    let mut names = vec![name(random), name(random)];
+    names.truncate(random.of(&[1, 1, 2]));
     names.dedup();
     names
 }
 
-/// The same, or a topic of the broker.
-pub(crate) fn any_name(dice: &mut Dice) -> &'static str {
-    if dice.percent(4) { "__consumer_offsets" } else { name(dice) }
+/// Returns a random topic name, occasionally that of an internal topic.
+pub(crate) fn any_name(random: &mut Dice) -> &'static str {
+    if random.percent(4) { "__consumer_offsets" } else { name(random) }
 }
 
 /// Creates topics.
-pub(crate) fn create(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| CreateTopicsRequest {
-        topics: dice.several(3, creatable),
+pub(crate) fn create(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| CreateTopicsRequest {
+        topics: random.several(3, creatable),
         timeout_ms: 30_000,
-        validate_only: dice.percent(15),
+        validate_only: random.percent(15),
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for configs in response.topics.iter_mut().filter_map(|topic| topic.configs.as_mut()) {
             configs.sort_by(|a, b| a.name.cmp(&b.name));
@@ -61,80 +62,80 @@ pub(crate) fn create(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-fn creatable(dice: &mut Dice) -> CreatableTopic {
+fn creatable(random: &mut Dice) -> CreatableTopic {
     let mut topic = CreatableTopic {
-        name: any_name(dice).into(),
-        num_partitions: dice.mostly(&[1, 2, 3, -1], &[0, -2, i32::MIN, 10_001, 1_000_000]),
-        replication_factor: dice.mostly(&[1, -1], &[0, -2, 2, i16::MAX, i16::MIN]),
+        name: any_name(random).into(),
+        num_partitions: random.mostly(&[1, 2, 3, -1], &[0, -2, i32::MIN, 10_001, 1_000_000]),
+        replication_factor: random.mostly(&[1, -1], &[0, -2, 2, i16::MAX, i16::MIN]),
         assignments: Vec::new(),
         configs: Vec::new(),
     };
-    if dice.percent(20) {
-        topic.assignments = dice.several(3, assignment);
-        if dice.percent(80) {
+    if random.percent(20) {
+        topic.assignments = random.several(3, assignment);
+        if random.percent(80) {
             (topic.num_partitions, topic.replication_factor) = (-1, -1);
         }
     }
-    if dice.percent(40) {
-        topic.configs = dice.several(3, |dice| {
-            let (name, value) = configs::topic_entry(dice);
+    if random.percent(40) {
+        topic.configs = random.several(3, |random| {
+            let (name, value) = configs::topic_entry(random);
             CreatableTopicConfig { name, value }
         });
     }
     topic
 }
 
-fn assignment(dice: &mut Dice) -> CreatableReplicaAssignment {
+fn assignment(random: &mut Dice) -> CreatableReplicaAssignment {
     CreatableReplicaAssignment {
-        partition_index: dice.mostly(&[0, 1, 2], &[-1, 7]),
-        broker_ids: replicas(dice),
+        partition_index: random.mostly(&[0, 1, 2], &[-1, 7]),
+        broker_ids: replicas(random),
     }
 }
 
-pub(crate) fn replicas(dice: &mut Dice) -> Vec<i32> {
-    if dice.percent(80) { vec![1] } else { dice.several(3, |dice| dice.of(&[1, 1, 2, -1])) }
+pub(crate) fn replicas(random: &mut Dice) -> Vec<i32> {
+    if random.percent(80) { vec![1] } else { random.several(3, |random| random.of(&[1, 1, 2, -1])) }
 }
 
 /// Adds partitions.
-pub(crate) fn grow(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| {
-        let validate_only = dice.percent(20);
-        // Apache Kafka refuses too many partitions, and adds as many as fit into its limit all the same.
+pub(crate) fn grow(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| {
+        let validate_only = random.percent(20);
+        // Apache Kafka rejects a request for too many partitions, but still adds as many as fit within its limit.
         let odd: &[i32] = if validate_only { &[20_000, i32::MAX] } else { &[0, -1, i32::MIN] };
-        let topics = dice.several(3, |dice| CreatePartitionsTopic {
-            name: any_name(dice).into(),
-            count: dice.mostly(&[1, 2, 3, 4], odd),
-            assignments: dice
+        let topics = random.several(3, |random| CreatePartitionsTopic {
+            name: any_name(random).into(),
+            count: random.mostly(&[1, 2, 3, 4], odd),
+            assignments: random
                 .percent(30)
-                .then(|| dice.several(3, |dice| CreatePartitionsAssignment { broker_ids: replicas(dice) })),
+                .then(|| random.several(3, |random| CreatePartitionsAssignment { broker_ids: replicas(random) })),
         });
         CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only }
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
         response.results.sort_by(|a, b| a.name.cmp(&b.name));
     });
 }
 
 /// Deletes topics, by name or by id.
-pub(crate) fn delete(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| DeleteTopicsRequest {
-        topics: dice.several(2, |dice| {
-            let (name, id) = name_or_id(dice, side);
+pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| DeleteTopicsRequest {
+        topics: random.several(2, |random| {
+            let (name, id) = name_or_id(random, side);
             DeleteTopicState { name, topic_id: id }
         }),
-        topic_names: dice.several(2, |dice| name(dice).into()),
+        topic_names: random.several(2, |random| name(random).into()),
         timeout_ms: 30_000,
     };
-    lockstep.ask(dice, Effect::ChangesMetadata, make, |side, response| {
+    lockstep.ask(random, Effect::ChangesMetadata, make, |side, response| {
         response.responses.sort_by_cached_key(|topic| {
             (topic.name.clone(), side.common_name(&topic.topic_id.to_string()), topic.error_code)
         });
     });
 }
 
-fn name_or_id(dice: &mut Dice, side: &Side) -> (Option<ByteString>, Uuid) {
-    let name = name(dice);
-    match dice.below(10) {
+fn name_or_id(random: &mut Dice, side: &Side) -> (Option<ByteString>, Uuid) {
+    let name = name(random);
+    match random.below(10) {
         0 => (Some(name.into()), side.topic_id(name)),
         1 => (None, Uuid::nil()),
         2..=5 => (Some(name.into()), Uuid::nil()),
@@ -142,28 +143,28 @@ fn name_or_id(dice: &mut Dice, side: &Side) -> (Option<ByteString>, Uuid) {
     }
 }
 
-/// Asks for metadata of all topics, or of some.
-pub(crate) fn metadata(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let version = lockstep.version::<MetadataRequest>(dice);
-    let make = |dice: &mut Dice, side: &Side| MetadataRequest {
-        topics: dice.percent(80).then(|| {
-            dice.several(3, |dice| {
-                let name = any_name(dice);
-                let by_id = version >= 10 && dice.percent(30);
+/// Requests metadata for all topics or for some topics.
+pub(crate) fn metadata(lockstep: &mut Lockstep, random: &mut Dice) {
+    let version = lockstep.version::<MetadataRequest>(random);
+    let make = |random: &mut Dice, side: &Side| MetadataRequest {
+        topics: random.percent(80).then(|| {
+            random.several(3, |random| {
+                let name = any_name(random);
+                let by_id = version >= 10 && random.percent(30);
                 let topic_id = if by_id { side.topic_id(name) } else { Uuid::nil() };
-                let with_name = !by_id || dice.percent(10);
+                let with_name = !by_id || random.percent(10);
                 MetadataRequestTopic { topic_id, name: with_name.then(|| name.into()) }
             })
         }),
         allow_auto_topic_creation: false,
-        include_cluster_authorized_operations: dice.percent(30),
-        include_topic_authorized_operations: dice.percent(30),
+        include_cluster_authorized_operations: random.percent(30),
+        include_topic_authorized_operations: random.percent(30),
     };
     if version < 4 {
-        // These versions create what they name.
-        return create_by_name(lockstep, dice);
+        // These versions auto-create the requested topics.
+        return create_by_name(lockstep, random);
     }
-    lockstep.ask_at((version, Effect::Reads), dice, make, tidy_metadata);
+    lockstep.ask_at((version, Effect::Reads), random, make, tidy_metadata);
 }
 
 fn tidy_metadata(side: &Side, response: &mut MetadataResponse) {
@@ -175,27 +176,27 @@ fn tidy_metadata(side: &Side, response: &mut MetadataResponse) {
     }
 }
 
-/// Asks for metadata of topics that come to be by being asked for.
-pub(crate) fn create_by_name(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| MetadataRequest {
-        // Of two names that collide, either may come first.
-        topics: Some(vec![MetadataRequestTopic { topic_id: Uuid::nil(), name: Some(name(dice).into()) }]),
+/// Requests metadata with auto-creation allowed.
+pub(crate) fn create_by_name(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| MetadataRequest {
+        // Request only one topic, because of two colliding names either could be created first.
+        topics: Some(vec![MetadataRequestTopic { topic_id: Uuid::nil(), name: Some(name(random).into()) }]),
         allow_auto_topic_creation: true,
         ..MetadataRequest::default()
     };
-    lockstep.ask(dice, Effect::Writes, make, tidy_metadata);
+    lockstep.ask(random, Effect::Writes, make, tidy_metadata);
     lockstep.await_same_topics();
 }
 
-/// Asks for partitions page by page.
-pub(crate) fn describe_partitions(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeTopicPartitionsRequest {
-        topics: dice.several(4, |dice| TopicRequest { name: any_name(dice).into() }),
-        response_partition_limit: dice.mostly(&[1, 2, 5, 2000], &[0, -1, i32::MAX, i32::MIN]),
-        cursor: dice.percent(30).then(|| RequestCursor {
-            topic_name: any_name(dice).into(),
-            partition_index: dice.mostly(&[0, 1, 2], &[-1, 9, 1_000_000, i32::MIN]),
+/// Requests one page of DescribeTopicPartitions.
+pub(crate) fn describe_partitions(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeTopicPartitionsRequest {
+        topics: random.several(4, |random| TopicRequest { name: any_name(random).into() }),
+        response_partition_limit: random.mostly(&[1, 2, 5, 2000], &[0, -1, i32::MAX, i32::MIN]),
+        cursor: random.percent(30).then(|| RequestCursor {
+            topic_name: any_name(random).into(),
+            partition_index: random.mostly(&[0, 1, 2], &[-1, 9, 1_000_000, i32::MIN]),
         }),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, _| {});
+    lockstep.ask(random, Effect::Reads, make, |_, _| {});
 }

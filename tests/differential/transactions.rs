@@ -1,7 +1,7 @@
-//! Transactional ids: producers that begin, add, write, commit offsets and end, right and wrong.
+//! Random valid and invalid transaction requests: init, add partitions, produce, commit offsets and end.
 //!
-//! All write to one partition that nothing else touches. After each step both brokers have written every marker, so that no
-//! answer depends on how fast they were.
+//! All producers write to one partition that no other step uses. After each step, both brokers have written all markers, so that
+//! no response depends on timing.
 
 use std::time::Duration;
 
@@ -25,10 +25,10 @@ use crate::lockstep::{Effect, Lockstep, SENTINEL};
 use crate::side::{Answer, Side, Speaker};
 use crate::{START_MS, groups, records};
 
-/// Transactional ids of a run: the first has producers of version 2 of the protocol, the other of the older one.
+/// The transactional ids of a run. The first uses version 2 of the transaction protocol, and the second uses version 1.
 const IDS: &[&str] = &["transfer-a", "transfer-b"];
 const ODD_IDS: &[&str] = &["", "käse", "nobody"];
-/// Nothing times out within a run.
+/// Long enough that no transaction times out during a run.
 const TIMEOUT_MS: i32 = 800_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -36,35 +36,35 @@ fn is_newer(id: &str) -> bool {
     id == IDS[0]
 }
 
-/// Mostly the id, and the producer and epoch that a request names.
-fn speaker(id: &'static str, dice: &mut Dice, side: &Side) -> (&'static str, i64, i16) {
-    let known = side.speaker(id);
-    let producer = if dice.percent(96) { known.producer } else { 77_777 };
-    let epoch = if dice.percent(92) { known.epoch } else { known.epoch + dice.of(&[-1, 1]) };
-    (if dice.percent(97) { id } else { dice.of(ODD_IDS) }, producer, epoch)
+/// Returns the transactional id, producer id and epoch for a request. They are usually correct.
+fn speaker(id: &'static str, random: &mut Dice, side: &Side) -> (&'static str, i64, i16) {
+    let current = side.speaker(id);
+    let producer = if random.percent(96) { current.producer } else { 77_777 };
+    let epoch = if random.percent(92) { current.epoch } else { current.epoch + random.of(&[-1, 1]) };
+    (if random.percent(97) { id } else { random.of(ODD_IDS) }, producer, epoch)
 }
 
-/// Takes an id over.
-pub(crate) fn init(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let id = dice.of(IDS);
-    let make = |dice: &mut Dice, side: &Side| {
-        let (_, producer_id, named_epoch) = speaker(id, dice, side);
-        // With the epoch before, Kafka aborts the transaction of the producer that took over.
+/// Sends InitProducerId for a transactional id.
+pub(crate) fn init(lockstep: &mut Lockstep, random: &mut Dice) {
+    let id = random.of(IDS);
+    let make = |random: &mut Dice, side: &Side| {
+        let (_, producer_id, named_epoch) = speaker(id, random, side);
+        // With the previous epoch, Kafka would abort the transaction of the new producer.
         let producer_epoch = named_epoch.max(side.speaker(id).epoch);
-        let is_named = dice.percent(30);
+        let is_named = random.percent(30);
         InitProducerIdRequest {
             transactional_id: Some(id.into()),
-            transaction_timeout_ms: dice.mostly(&[TIMEOUT_MS], &[0, -1, i32::MAX]),
+            transaction_timeout_ms: random.mostly(&[TIMEOUT_MS], &[0, -1, i32::MAX]),
             producer_id: if is_named { producer_id } else { -1 },
             producer_epoch: if is_named { producer_epoch } else { -1 },
             ..InitProducerIdRequest::default()
         }
     };
-    let answers = lockstep.ask(dice, Effect::Writes, make, |_, _| {});
-    if let Some((theirs, ours)) = answers {
-        for (side, answer) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
-            if answer.error_code == 0 {
-                side.learn_speaker(id, answer.producer_id, answer.producer_epoch);
+    let responses = lockstep.ask(random, Effect::Writes, make, |_, _| {});
+    if let Some((theirs, ours)) = responses {
+        for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
+            if response.error_code == 0 {
+                side.learn_speaker(id, response.producer_id, response.producer_epoch);
             }
         }
     }
@@ -72,11 +72,11 @@ pub(crate) fn init(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Adds partitions, as producers of the older protocol do.
-pub(crate) fn add(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| {
-        let (id, producer, epoch) = speaker(IDS[1], dice, side);
-        let topic = dice.mostly(&[SENTINEL], &["missing", "__consumer_offsets"]);
-        let partitions = dice.mostly(&[&[0][..]], &[&[0, 5], &[-1]]).to_vec();
+pub(crate) fn add(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| {
+        let (id, producer, epoch) = speaker(IDS[1], random, side);
+        let topic = random.mostly(&[SENTINEL], &["missing", "__consumer_offsets"]);
+        let partitions = random.mostly(&[&[0][..]], &[&[0, 5], &[-1]]).to_vec();
         AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: id.into(),
             v3_and_below_producer_id: producer,
@@ -85,8 +85,8 @@ pub(crate) fn add(lockstep: &mut Lockstep, dice: &mut Dice) {
             ..AddPartitionsToTxnRequest::default()
         }
     };
-    let version = dice.between(0, 3) as i16;
-    lockstep.ask_at((version, Effect::Writes), dice, make, |_, response| {
+    let version = random.between(0, 3) as i16;
+    lockstep.ask_at((version, Effect::Writes), random, make, |_, response| {
         for topic in &mut response.results_by_topic_v3_and_below {
             topic.results_by_partition.sort_by_key(|partition| partition.partition_index);
         }
@@ -94,34 +94,34 @@ pub(crate) fn add(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Adds the offsets of a group, as producers of the older protocol do.
-pub(crate) fn add_offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| {
-        let (id, producer_id, producer_epoch) = speaker(IDS[1], dice, side);
+pub(crate) fn add_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| {
+        let (id, producer_id, producer_epoch) = speaker(IDS[1], random, side);
         AddOffsetsToTxnRequest {
             transactional_id: id.into(),
             producer_id,
             producer_epoch,
-            group_id: dice.of(groups::GROUPS).into(),
+            group_id: random.of(groups::GROUPS).into(),
         }
     };
-    lockstep.ask(dice, Effect::Writes, make, |_, _| {});
+    lockstep.ask(random, Effect::Writes, make, |_, _| {});
 }
 
-/// Writes a record in a transaction, or outside of it.
-pub(crate) fn produce(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let id = dice.of(IDS);
-    let make = |dice: &mut Dice, side: &Side| {
-        let known = side.speaker(id);
-        // Of an epoch that nobody has yet Kafka remembers more than it should.
-        let epoch = known.epoch - dice.mostly(&[0], &[1]);
-        // One that was taken before is left out: after it Kafka can refuse the next.
-        let sequence = known.sequence + dice.mostly(&[0], &[1, 7]);
-        let (producer, epoch) = (ProducerId(known.producer), ProducerEpoch(epoch));
+/// Writes a transactional record, inside or outside of an open transaction.
+pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Dice) {
+    let id = random.of(IDS);
+    let make = |random: &mut Dice, side: &Side| {
+        let current = side.speaker(id);
+        // Never use a future epoch, because Kafka keeps more state for it than it should.
+        let epoch = current.epoch - random.mostly(&[0], &[1]);
+        // Never repeat an accepted sequence, because Kafka can reject the next one after that.
+        let sequence = current.sequence + random.mostly(&[0], &[1, 7]);
+        let (producer, epoch) = (ProducerId(current.producer), ProducerEpoch(epoch));
         let mut batch = BatchBuilder::default().producer(producer, epoch, sequence).transactional();
         batch.push(NewRecord { timestamp: Timestamp(*START_MS), value: Some(b"v"), ..NewRecord::default() });
         let records = Some(Records::Bytes(batch.build().into_bytes()));
         ProduceRequest {
-            transactional_id: dice.percent(97).then(|| id.into()),
+            transactional_id: random.percent(97).then(|| id.into()),
             acks: -1,
             timeout_ms: 30_000,
             topic_data: vec![TopicProduceData {
@@ -131,11 +131,11 @@ pub(crate) fn produce(lockstep: &mut Lockstep, dice: &mut Dice) {
             }],
         }
     };
-    let version = if is_newer(id) { dice.of(&[12, 13]) } else { dice.of(&[9, 11]) };
-    let answers = lockstep.ask_at((version, Effect::Writes), dice, make, records::tidy_produced);
-    if let Some((theirs, ours)) = answers {
-        for (side, answer) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
-            let partition = &answer.responses[0].partition_responses[0];
+    let version = if is_newer(id) { random.of(&[12, 13]) } else { random.of(&[9, 11]) };
+    let responses = lockstep.ask_at((version, Effect::Writes), random, make, records::tidy_produced);
+    if let Some((theirs, ours)) = responses {
+        for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
+            let partition = &response.responses[0].partition_responses[0];
             if partition.error_code == 0 && partition.base_offset >= 0 {
                 side.advance_speaker(id, partition.base_offset);
             }
@@ -144,64 +144,64 @@ pub(crate) fn produce(lockstep: &mut Lockstep, dice: &mut Dice) {
 }
 
 /// Commits offsets of a group in a transaction.
-pub(crate) fn commit_offsets(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let speaks_for = dice.of(IDS);
-    let make = |dice: &mut Dice, side: &Side| {
-        let (id, producer_id, producer_epoch) = speaker(speaks_for, dice, side);
-        let partition = |dice: &mut Dice| TxnOffsetCommitRequestPartition {
-            partition_index: dice.mostly(&[0], &[5]),
-            committed_offset: dice.between(0, 9),
+pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
+    let txn_id = random.of(IDS);
+    let make = |random: &mut Dice, side: &Side| {
+        let (id, producer_id, producer_epoch) = speaker(txn_id, random, side);
+        let partition = |random: &mut Dice| TxnOffsetCommitRequestPartition {
+            partition_index: random.mostly(&[0], &[5]),
+            committed_offset: random.between(0, 9),
             committed_leader_epoch: -1,
             committed_metadata: Some("".into()),
         };
         TxnOffsetCommitRequest {
             transactional_id: id.into(),
-            group_id: dice.of(groups::GROUPS).into(),
+            group_id: random.of(groups::GROUPS).into(),
             producer_id,
             producer_epoch,
-            generation_id: dice.mostly(&[-1], &[0, 3]),
-            member_id: dice.mostly(&[""], &["stranger"]).into(),
+            generation_id: random.mostly(&[-1], &[0, 3]),
+            member_id: random.mostly(&[""], &["stranger"]).into(),
             group_instance_id: None,
             topics: vec![TxnOffsetCommitRequestTopic {
-                name: dice.mostly(&[SENTINEL], &["missing"]).into(),
-                partitions: vec![partition(dice)],
+                name: random.mostly(&[SENTINEL], &["missing"]).into(),
+                partitions: vec![partition(random)],
             }],
         }
     };
-    let version = if is_newer(speaks_for) { 5 } else { dice.between(0, 4) as i16 };
-    lockstep.ask_at((version, Effect::Writes), dice, make, |_, _| {});
+    let version = if is_newer(txn_id) { 5 } else { random.between(0, 4) as i16 };
+    lockstep.ask_at((version, Effect::Writes), random, make, |_, _| {});
 }
 
 /// Commits or aborts.
-pub(crate) fn end(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let id = dice.of(IDS);
-    let make = |dice: &mut Dice, side: &Side| {
-        let known = side.speaker(id);
+pub(crate) fn end(lockstep: &mut Lockstep, random: &mut Dice) {
+    let id = random.of(IDS);
+    let make = |random: &mut Dice, side: &Side| {
+        let current = side.speaker(id);
         EndTxnRequest {
             transactional_id: id.into(),
-            producer_id: if dice.percent(97) { known.producer } else { 77_777 },
-            producer_epoch: if dice.percent(92) { known.epoch } else { known.epoch + dice.of(&[-1, 1]) },
-            committed: dice.percent(60),
+            producer_id: if random.percent(97) { current.producer } else { 77_777 },
+            producer_epoch: if random.percent(92) { current.epoch } else { current.epoch + random.of(&[-1, 1]) },
+            committed: random.percent(60),
         }
     };
-    let version = if is_newer(id) { 5 } else { dice.between(0, 4) as i16 };
-    let answers = lockstep.ask_at((version, Effect::Writes), dice, make, |_, _| {});
-    if let Some((theirs, ours)) = answers {
-        for (side, answer) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
-            if answer.error_code == 0 && version >= 5 {
-                side.learn_speaker(id, answer.producer_id, answer.producer_epoch);
+    let version = if is_newer(id) { 5 } else { random.between(0, 4) as i16 };
+    let responses = lockstep.ask_at((version, Effect::Writes), random, make, |_, _| {});
+    if let Some((theirs, ours)) = responses {
+        for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
+            if response.error_code == 0 && version >= 5 {
+                side.learn_speaker(id, response.producer_id, response.producer_epoch);
             }
         }
     }
     await_markers(lockstep);
 }
 
-/// Describes ids, those that nobody has included.
-pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| DescribeTransactionsRequest {
-        transactional_ids: vec![dice.mostly(IDS, ODD_IDS).into()],
+/// Describes transactional ids, including unknown ones.
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| DescribeTransactionsRequest {
+        transactional_ids: vec![random.mostly(IDS, ODD_IDS).into()],
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         for state in &mut response.transaction_states {
             state.transaction_start_time_ms = state.transaction_start_time_ms.min(0);
             state.topics.sort_by(|a, b| a.topic.cmp(&b.topic));
@@ -210,33 +210,33 @@ pub(crate) fn describe(lockstep: &mut Lockstep, dice: &mut Dice) {
     });
 }
 
-/// Lists ids.
-pub(crate) fn list(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, _: &Side| ListTransactionsRequest {
-        state_filters: dice.several(2, |dice| {
-            dice.mostly(&["Ongoing", "Empty", "CompleteCommit"], &["Dead", "ongoing", "PrepareEpochFence"])
+/// Lists transactional ids.
+pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, _: &Side| ListTransactionsRequest {
+        state_filters: random.several(2, |random| {
+            random.mostly(&["Ongoing", "Empty", "CompleteCommit"], &["Dead", "ongoing", "PrepareEpochFence"])
                 .into()
         }),
-        producer_id_filters: dice.mostly(&[&[][..]], &[&[77_777]]).to_vec(),
-        duration_filter: dice.mostly(&[-1], &[i64::MAX]),
-        transactional_id_pattern: dice
+        producer_id_filters: random.mostly(&[&[][..]], &[&[77_777]]).to_vec(),
+        duration_filter: random.mostly(&[-1], &[i64::MAX]),
+        transactional_id_pattern: random
             .mostly(&[None], &[Some(""), Some("transfer"), Some(".*-a"), Some("(")])
             .map(Into::into),
     };
-    lockstep.ask(dice, Effect::Reads, make, |_, response| {
+    lockstep.ask(random, Effect::Reads, make, |_, response| {
         response.transaction_states.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         response.unknown_state_filters.sort();
         response.unknown_state_filters.dedup();
     });
 }
 
-/// Reads what is committed, and which transactions were aborted.
-pub(crate) fn read_committed(lockstep: &mut Lockstep, dice: &mut Dice) {
-    let make = |dice: &mut Dice, side: &Side| FetchRequest {
+/// Fetches the committed records and the list of aborted transactions.
+pub(crate) fn read_committed(lockstep: &mut Lockstep, random: &mut Dice) {
+    let make = |random: &mut Dice, side: &Side| FetchRequest {
         max_wait_ms: 0,
         min_bytes: 0,
         max_bytes: 1 << 20,
-        isolation_level: dice.mostly(&[1], &[0]),
+        isolation_level: random.mostly(&[1], &[0]),
         session_epoch: -1,
         topics: vec![FetchTopic {
             topic: SENTINEL.into(),
@@ -245,15 +245,15 @@ pub(crate) fn read_committed(lockstep: &mut Lockstep, dice: &mut Dice) {
         }],
         ..FetchRequest::default()
     };
-    lockstep.ask(dice, Effect::Reads, make, records::tidy_fetched);
+    lockstep.ask(random, Effect::Reads, make, records::tidy_fetched);
 }
 
 /// Describes the producers of the partition.
-pub(crate) fn describe_producers(lockstep: &mut Lockstep, dice: &mut Dice) {
+pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Dice) {
     let make = |_: &mut Dice, _: &Side| DescribeProducersRequest {
         topics: vec![TopicRequest { name: SENTINEL.into(), partition_indexes: vec![0] }],
     };
-    lockstep.ask(dice, Effect::Reads, make, records::tidy_producers);
+    lockstep.ask(random, Effect::Reads, make, records::tidy_producers);
 }
 
 /// Waits until neither broker has a transaction that is decided and not complete.
@@ -270,5 +270,5 @@ fn await_markers(lockstep: &mut Lockstep) {
     }
 }
 
-/// The producer of an id as its side knows it, before it has one.
+/// The placeholder producer of a transactional id that has not been initialized.
 pub(crate) const NOBODY: Speaker = Speaker { producer: 77_777, epoch: 1, sequence: 0, last_offset: -1 };

@@ -1,37 +1,37 @@
-//! Every way to lose a disk, as a table: what becomes of which folder, how the brokers ended, and which of them start again.
+//! The table of disk loss cases: how which directory is lost, how the brokers stopped, and which of them restart.
 
 use std::fmt;
 
-/// What becomes of a folder in `log.dirs` while its broker is down.
+/// How a directory in `log.dirs` is lost while its broker is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// `log.dirs` names it no more.
+    /// The directory is removed from `log.dirs`.
     TakenOut,
-    /// An empty disk is in its place.
+    /// The disk is replaced by an empty one.
     Replaced,
-    /// Its volume is not mounted, so that the mount point is there, empty; at the next start the volume is back.
+    /// The volume is not mounted, so the mount point is empty. The volume is mounted again for the next start.
     NotMounted,
-    /// Somebody ran `rm -rf *` in it, which leaves the files whose names begin with a dot.
+    /// `rm -rf *` was run in the directory, which leaves the hidden files.
     Emptied,
-    /// Only the folders of partitions are gone.
+    /// Only the partition directories are deleted.
     WithoutLogs,
-    /// A copy is put back that was made of it when half of the records were written.
+    /// The directory is restored from a copy that was made when half of the records were written.
     Restored,
-    /// The same with a snapshot of its block device.
+    /// Like `Restored`, but with a snapshot of the block device.
     RolledBack,
 }
 
-/// Which of the two folders.
+/// One of the two log directories of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Folder {
-    /// The first, which also holds the metadata log.
+    /// The first directory, which also holds the metadata log.
     WithMetadata,
-    /// The second.
+    /// The second directory, which holds only records.
     OfRecords,
 }
 
 impl Folder {
-    /// Its name in the folder of the node.
+    /// Returns the name of the directory within the node's directory.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::WithMetadata => "data",
@@ -40,24 +40,24 @@ impl Folder {
     }
 }
 
-/// How the brokers ended before.
+/// How the brokers stopped before the loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
     /// `kill -9`.
     Killed,
-    /// After SIGTERM.
+    /// Clean shutdown with SIGTERM.
     Stopped,
 }
 
-/// How many of them, and in which order they start again.
+/// Which brokers stop, and the order in which they restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// The damaged one alone; the others run on.
+    /// Only the damaged broker stops. The others keep running.
     One,
-    /// All together. The damaged one starts first, and elects a controller with the next.
+    /// All brokers stop together. The damaged broker starts first and elects a controller together with the second one.
     All,
-    /// All, one after the other. The damaged one ends last and is the only broker for a moment when it comes back; the
-    /// controller is a node of its own.
+    /// All brokers stop in sequence. The damaged broker stops last and restarts first, so it is briefly the only broker. The
+    /// controller is a separate node.
     Alone,
 }
 
@@ -84,13 +84,13 @@ const ENDS: [End; 2] = [End::Killed, End::Stopped];
 const EXTENTS: [Extent; 3] = [Extent::Alone, Extent::All, Extent::One];
 
 impl Case {
-    /// All of them.
+    /// Returns all combinations.
     pub(crate) fn all() -> Vec<Self> {
         let mut all = Vec::new();
-        for folder in FOLDERS {
-            for way in WAYS {
+        for dir in FOLDERS {
+            for loss in WAYS {
                 for extent in EXTENTS {
-                    all.extend(ENDS.map(|end| Self { folder, way, end, extent }));
+                    all.extend(ENDS.map(|end| Self { folder: dir, way: loss, end, extent }));
                 }
             }
         }
@@ -99,30 +99,30 @@ impl Case {
 }
 
 impl fmt::Display for Case {
-    /// As cells of a table.
+    /// Formats the case as table cells.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let folder = match self.folder {
+        let dir = match self.folder {
             Folder::WithMetadata => "metadata and records",
             Folder::OfRecords => "records",
         };
-        let way = match self.way {
+        let loss = match self.way {
             Way::TakenOut => "taken out of `log.dirs`",
             Way::Replaced => "replaced by an empty disk",
             Way::NotMounted => "not mounted, then mounted again",
             Way::Emptied => "emptied with `rm -rf *`",
-            Way::WithoutLogs => "without its partition folders",
+            Way::WithoutLogs => "without its partition directories",
             Way::Restored => "restored from an older copy",
             Way::RolledBack => "rolled back to a snapshot of its device",
         };
         let end = match self.end {
             End::Killed => "`kill -9`",
-            End::Stopped => "in order",
+            End::Stopped => "clean shutdown",
         };
         let extent = match self.extent {
             Extent::One => "one broker",
             Extent::All => "all brokers",
             Extent::Alone => "all brokers, this one last and back first",
         };
-        write!(f, "{folder} | {way} | {end} | {extent}")
+        write!(f, "{dir} | {loss} | {end} | {extent}")
     }
 }

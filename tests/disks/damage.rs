@@ -1,4 +1,4 @@
-//! What happens to a folder in `log.dirs` between two runs of its broker.
+//! Damages a directory in `log.dirs` between two runs of its broker.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use milena_tests::{TestCluster, eventually};
 use crate::cases::{Folder, Way};
 use crate::{PATIENCE, volume};
 
-/// A folder of one broker, and how it is lost.
+/// A log directory of one broker, and how it is lost.
 #[derive(Debug)]
 pub(crate) struct Damage {
     pub(crate) node: i32,
@@ -20,17 +20,17 @@ pub(crate) struct Damage {
 }
 
 impl Damage {
-    pub(crate) fn new(cluster: &TestCluster, node: i32, (folder, way): (Folder, Way)) -> Self {
-        let path = cluster.node(node).folder().join(folder.name());
-        Self { node, folder, way, path }
+    pub(crate) fn new(cluster: &TestCluster, node: i32, (dir, loss): (Folder, Way)) -> Self {
+        let path = cluster.node(node).folder().join(dir.name());
+        Self { node, folder: dir, way: loss, path }
     }
 
-    /// Where the disk is while it is not in its place.
+    /// Returns the path where the directory's contents are saved while they are replaced.
     fn aside(&self) -> PathBuf {
         self.path.with_extension("aside")
     }
 
-    /// While the broker runs, before the second half of the records.
+    /// Takes the copy or snapshot. Call this while the broker runs, before the second half of the records is written.
     pub(crate) fn prepare(&self) {
         match self.way {
             Way::Restored => copy(&self.path, &self.aside()),
@@ -39,12 +39,12 @@ impl Damage {
         }
     }
 
-    /// While the broker is down.
+    /// Applies the damage. The broker must be stopped.
     pub(crate) fn inflict(&self, cluster: &mut TestCluster) {
         match self.way {
             Way::TakenOut => {
                 let others = [Folder::WithMetadata, Folder::OfRecords].into_iter();
-                let others: Vec<_> = others.filter(|folder| *folder != self.folder).collect();
+                let others: Vec<_> = others.filter(|dir| *dir != self.folder).collect();
                 let left = format!("{{directory}}/{}", others[0].name());
                 cluster.configure(self.node, &[("log.dirs", &left)]).unwrap();
             }
@@ -55,7 +55,7 @@ impl Damage {
             Way::NotMounted => {
                 fs::rename(&self.path, self.aside()).unwrap();
                 fs::create_dir(&self.path).unwrap();
-                // As a mount point is made that nobody shall write into by mistake. Root may all the same.
+                // Mount points are often read-only to prevent accidental writes. Root can still write to them.
                 fs::set_permissions(&self.path, fs::Permissions::from_mode(0o555)).unwrap();
             }
             Way::Emptied => remove(&self.path, |name| !name.starts_with('.')),
@@ -68,21 +68,21 @@ impl Damage {
         }
     }
 
-    /// Whether the disk comes back once the broker has run without it.
+    /// Returns true if the disk is restored after the broker has run without it.
     pub(crate) fn is_temporary(&self) -> bool {
         self.way == Way::NotMounted
     }
 
-    /// While the broker is down once more.
+    /// Restores the original directory. The broker must be stopped.
     pub(crate) fn undo(&self) {
         fs::remove_dir_all(&self.path).unwrap();
         fs::rename(self.aside(), &self.path).unwrap();
     }
 }
 
-/// Removes the entries of a folder that `is_lost` names.
-fn remove(folder: &Path, is_lost: impl Fn(&str) -> bool) {
-    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+/// Removes the entries of a directory for which `is_lost` is true.
+fn remove(dir: &Path, is_lost: impl Fn(&str) -> bool) {
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         if is_lost(&entry.file_name().to_string_lossy()) {
             let path = entry.path();
             if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
@@ -90,7 +90,8 @@ fn remove(folder: &Path, is_lost: impl Fn(&str) -> bool) {
     }
 }
 
-/// Holes stay holes: Apache Kafka's indexes are 10 MiB of them. A file that the broker removes meanwhile begins the copy anew.
+/// Copies a directory and keeps sparse files sparse, because Apache Kafka's indexes are 10 MiB sparse files. Retries if the
+/// broker removes a file during the copy.
 fn copy(from: &Path, to: &Path) {
     eventually(&format!("a copy of {}", from.display()), PATIENCE, || {
         let status = Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status();

@@ -1,4 +1,4 @@
-//! Three brokers with two folders each, acknowledged records on all of them, and a disk that is lost.
+//! Runs one case: three brokers with two log directories each, acknowledged records on all of them, and one lost disk.
 
 use std::io;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::volume::Volume;
 /// The broker that loses a disk.
 pub(crate) const DAMAGED: i32 = 1;
 pub(crate) const BROKERS: usize = 3;
-/// The node that is only a controller, if there is one.
+/// The id of the dedicated controller, in the cases that have one.
 const CONTROLLER: i32 = 4;
 const SETTINGS: [(&str, &str); 2] =
     [("log.dirs", "{directory}/data,{directory}/b"), ("min.insync.replicas", "2")];
@@ -25,74 +25,75 @@ const SETTINGS: [(&str, &str); 2] =
 const TOPICS: [[i32; 3]; 6] = [[1, 2, 3], [1, 2, 3], [1, 3, 2], [1, 3, 2], [2, 1, 3], [3, 1, 2]];
 const BATCHES: usize = 10;
 const BATCH_RECORDS: usize = 10;
-/// How long a supervisor waits for an orderly end before it kills: the last brokers of Apache Kafka wait for controllers that
-/// are gone.
+/// How long to wait for a clean shutdown before killing. The last Apache Kafka brokers wait for controllers that have already
+/// stopped.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// A record as it was acknowledged: topic, offset and value.
+/// An acknowledged record: topic, offset and value.
 pub(crate) type Acknowledged = (String, i64, String);
 
-/// The cluster, and what it promised to keep.
+/// The cluster and the records that it has acknowledged.
 #[derive(Debug)]
 pub(crate) struct Scene {
-    // Goes before the folder that it is mounted on.
+    // Must be dropped before the directory that it is mounted on.
     _volume: Option<Volume>,
     pub(crate) cluster: TestCluster,
     pub(crate) acknowledged: Vec<Acknowledged>,
 }
 
-/// Loses a disk as the case says, and yields what is left.
+/// Runs one case and returns its outcome.
 pub(crate) fn run(case: Case, flavor: Flavor) -> Outcome {
-    let mut scene = Scene::start(flavor, case.extent == Extent::Alone, (case.folder, case.way));
-    let damage = Damage::new(&scene.cluster, DAMAGED, (case.folder, case.way));
-    scene.write();
+    let mut fixture = Scene::start(flavor, case.extent == Extent::Alone, (case.folder, case.way));
+    let damage = Damage::new(&fixture.cluster, DAMAGED, (case.folder, case.way));
+    fixture.write();
     damage.prepare();
-    scene.write();
-    scene.await_in_sync();
-    let mut watch = Watch::default();
-    scene.end(case);
-    damage.inflict(&mut scene.cluster);
-    scene.begin(case, &mut watch);
+    fixture.write();
+    fixture.await_in_sync();
+    let mut observer = Watch::default();
+    fixture.end(case);
+    damage.inflict(&mut fixture.cluster);
+    fixture.begin(case, &mut observer);
     if damage.is_temporary() {
-        // What the disk holds is old by the time it comes back.
-        scene.write();
-        scene.end(case);
+        // Write more records, so that the disk's contents are stale when it returns.
+        fixture.write();
+        fixture.end(case);
         damage.undo();
-        scene.begin(case, &mut watch);
+        fixture.begin(case, &mut observer);
     }
-    watch.judge(scene)
+    observer.judge(fixture)
 }
 
-/// How long brokers that have started may try to lead everything before the next one starts. Apache Kafka misses a broker that
-/// does not come back after nine seconds.
+/// Returns how long the started brokers get to take over all partitions before the next broker starts. Apache Kafka needs nine
+/// seconds to detect a broker that does not return.
 fn temptation(flavor: Flavor) -> Duration {
     Duration::from_secs(if flavor == Flavor::Kafka { 12 } else { 3 })
 }
 
-/// The name of a topic by its place in the list.
+/// Returns the names of the topics, in the order of `TOPICS`.
 pub(crate) fn topics() -> Vec<String> {
     (0..TOPICS.len()).map(|number| format!("records-{number}")).collect()
 }
 
 impl Scene {
-    /// Starts the brokers, whose nodes also vote unless a further node is the controller. The folder is made fit to be lost in this way.
-    pub(crate) fn start(flavor: Flavor, is_controller_apart: bool, (folder, way): (Folder, Way)) -> Self {
+    /// Starts the brokers. They are also voters, unless the controller is a separate node. Prepares the directory for the given
+    /// loss.
+    pub(crate) fn start(flavor: Flavor, is_controller_apart: bool, (dir, loss): (Folder, Way)) -> Self {
         let mut nodes = vec![(Role::Combined, flavor); BROKERS];
         if is_controller_apart {
             nodes = vec![(Role::Broker, flavor); BROKERS];
             nodes.push((Role::Controller, flavor));
         }
         let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
-        let path = cluster.node(DAMAGED).folder().join(folder.name());
-        let volume = (way == Way::RolledBack).then(|| Volume::mount(&path));
+        let path = cluster.node(DAMAGED).folder().join(dir.name());
+        let volume = (loss == Way::RolledBack).then(|| Volume::mount(&path));
         cluster.launch_all().unwrap();
         cluster.await_all();
-        let scene = Self { _volume: volume, cluster, acknowledged: Vec::new() };
-        scene.create(topics().into_iter().zip(TOPICS));
-        scene
+        let fixture = Self { _volume: volume, cluster, acknowledged: Vec::new() };
+        fixture.create(topics().into_iter().zip(TOPICS));
+        fixture
     }
 
-    /// The nodes that have partitions.
+    /// Returns the broker nodes, without a dedicated controller.
     pub(crate) fn brokers(&self) -> &[Node] {
         &self.cluster.nodes()[..BROKERS]
     }
@@ -115,7 +116,7 @@ impl Scene {
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }
 
-    /// Has a share of records acknowledged in every topic.
+    /// Writes a fixed number of acknowledged records to every topic.
     pub(crate) fn write(&mut self) {
         for topic in topics() {
             for batch in 0..BATCHES {
@@ -129,7 +130,7 @@ impl Scene {
         }
     }
 
-    /// Waits until every replica is in sync, as all brokers see it.
+    /// Waits until all brokers report that every replica is in sync.
     pub(crate) fn await_in_sync(&self) {
         for node in self.brokers() {
             eventually("replicas in sync", PATIENCE, || {
@@ -151,35 +152,35 @@ impl Scene {
     }
 
     fn end_node(&mut self, id: i32, end: End) {
-        let has_refused = self.cluster.has_ended(id);
+        let has_exited = self.cluster.has_ended(id);
         match end {
-            End::Stopped if !has_refused => self.cluster.stop(id),
+            End::Stopped if !has_exited => self.cluster.stop(id),
             _ => self.cluster.kill(id),
         }
     }
 
-    /// Ends the damaged broker when it is the last replica in sync, so that the cluster waits for it above all.
+    /// Stops the damaged broker last, when it is the only in-sync replica, so that it is the first choice as leader.
     fn end_one_by_one(&mut self, end: End) {
         if self.cluster.has_ended(DAMAGED) {
             self.cluster.kill(DAMAGED);
         }
         for id in [3, 2] {
             self.end_node(id, end);
-            let is_missed = |node: &Node| {
-                let standings = partitions(node).unwrap_or_default();
-                standings.len() == TOPICS.len() && standings.iter().all(|it| !it.in_sync.contains(&id))
+            let has_left_isr = |node: &Node| {
+                let states = partitions(node).unwrap_or_default();
+                states.len() == TOPICS.len() && states.iter().all(|it| !it.in_sync.contains(&id))
             };
-            eventually(&format!("broker {id} to be missed"), PATIENCE, || {
+            eventually(&format!("broker {id} to leave the ISR"), PATIENCE, || {
                 let mut running = self.brokers().iter().filter(|node| node.process().is_some());
-                running.all(is_missed).then_some(())
+                running.all(has_left_isr).then_some(())
             });
         }
         self.end_node(DAMAGED, end);
         self.end_node(CONTROLLER, end);
     }
 
-    /// Starts what was ended, and waits until all has come to rest.
-    fn begin(&mut self, case: Case, watch: &mut Watch) {
+    /// Restarts the stopped nodes and waits until the cluster is stable.
+    fn begin(&mut self, case: Case, observer: &mut Watch) {
         self.cluster.format(DAMAGED).unwrap();
         let order: &[i32] = match case.extent {
             Extent::One => &[DAMAGED],
@@ -193,10 +194,10 @@ impl Scene {
                 (is_last || self.is_up(*id) && self.is_led()).then_some(())
             });
         }
-        watch.until_at_rest(self);
+        observer.until_at_rest(self);
     }
 
-    /// Whether a node takes connections, or has refused to start.
+    /// Returns true if a node accepts connections or has exited during startup.
     fn is_up(&mut self, id: i32) -> bool {
         let node = self.cluster.node(id);
         let is_open =
@@ -204,19 +205,20 @@ impl Scene {
         is_open || self.cluster.has_ended(id)
     }
 
-    /// Whether the nodes that run lead everything, as far as one can: a single node has no controller, or no partitions.
+    /// Returns true if running nodes lead all partitions. Also true for a single node, which has either no controller or no
+    /// partitions.
     fn is_led(&self) -> bool {
         let running = || self.cluster.nodes().iter().filter(|node| node.process().is_some());
         let leads = |id: i32| running().any(|node| node.id() == id);
         let is_led = |node: &Node| {
-            let standings = partitions(node).unwrap_or_default();
-            standings.len() == TOPICS.len() && standings.iter().all(|standing| leads(standing.leader))
+            let states = partitions(node).unwrap_or_default();
+            states.len() == TOPICS.len() && states.iter().all(|state| leads(state.leader))
         };
         running().count() == 1 || running().filter(|node| node.id() != CONTROLLER).all(is_led)
     }
 }
 
-/// What a broker says of the only partition of a topic.
+/// The state of a topic's only partition, as reported by a broker.
 #[derive(Debug)]
 pub(crate) struct Standing {
     pub(crate) topic: String,
@@ -224,16 +226,16 @@ pub(crate) struct Standing {
     pub(crate) in_sync: Vec<i32>,
 }
 
-/// What a broker says of all partitions of ours that it knows.
+/// Returns the state of all test partitions that a broker reports.
 pub(crate) fn partitions(node: &Node) -> io::Result<Vec<Standing>> {
     let names = topics();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let known = node.metadata(&names)?.topics.into_iter();
-    let known = known.filter(|topic| ErrorCode::from(topic.error_code) == ErrorCode::None);
-    let standing = known.filter_map(|topic| {
+    let topics_metadata = node.metadata(&names)?.topics.into_iter();
+    let topics_metadata = topics_metadata.filter(|topic| ErrorCode::from(topic.error_code) == ErrorCode::None);
+    let state = topics_metadata.filter_map(|topic| {
         let partition = topic.partitions.into_iter().next()?;
         let topic = topic.name?.to_string();
         Some(Standing { topic, leader: partition.leader_id, in_sync: partition.isr_nodes })
     });
-    Ok(standing.collect())
+    Ok(state.collect())
 }

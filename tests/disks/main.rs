@@ -1,11 +1,11 @@
-//! Disks that are lost while their broker is down, on our brokers and on Apache Kafka's: every record that was acknowledged
-//! stays readable where one replica in sync survived, and no replica counts as in sync without its records.
+//! Loses disks while their broker is down, on Milena and on Apache Kafka. Every acknowledged record must stay readable if one
+//! in-sync replica survived, and no replica may count as in sync without its records.
 //!
-//! `make test` takes each case (`cases`) once on our brokers. `MILENA_DISKS_TRIES=20` repeats them, and
-//! `MILENA_DISKS_FLAVORS=kafka,milena` compares; either prints a table in Markdown. `MILENA_DISKS_CASES=metadata` takes the
-//! rows that hold this text, and `MILENA_DISKS_AT_ONCE=4` runs so many clusters side by side.
+//! `make test` runs each case (`cases`) once on Milena. `MILENA_DISKS_TRIES=20` repeats the cases, and
+//! `MILENA_DISKS_FLAVORS=kafka,milena` compares both brokers. Each prints a Markdown table. `MILENA_DISKS_CASES=metadata` selects
+//! the rows that contain this text, and `MILENA_DISKS_AT_ONCE=4` sets how many clusters run in parallel.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ mod table;
 mod undecided;
 mod volume;
 
-/// How long any step may take on a busy machine.
+/// Timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 #[test]
@@ -25,5 +25,5 @@ fn acknowledged_records_outlive_a_lost_disk() {
     let table = table::Table::fill();
     table.print();
     let broken = table.broken();
-    assert!(broken.is_empty(), "{} of our cases:\n{}", broken.len(), broken.join("\n"));
+    assert!(broken.is_empty(), "{} cases failed:\n{}", broken.len(), broken.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! Every case, so many times, on one or both flavors of brokers; the result is a table.
+//! Runs every case a configurable number of times on one or both broker flavors, and prints a table.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -13,10 +13,10 @@ use crate::cases::Case;
 use crate::fixture;
 use crate::outcome::Outcome;
 
-/// Clusters side by side: they wait most of the time. Those of Apache Kafka need more memory and processor.
+/// Number of clusters that run in parallel. They are mostly idle. Apache Kafka clusters need more memory and CPU.
 const AT_ONCE: usize = 8;
 
-/// What each try of a row came to; a try that could not go on has no outcome.
+/// The outcome of each try, by row and flavor. A try that panicked has no outcome.
 type Outcomes = BTreeMap<(usize, Flavor), Vec<Option<Outcome>>>;
 
 #[derive(Debug)]
@@ -27,12 +27,12 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Runs what the environment asks for.
+    /// Runs the cases that the environment variables select.
     pub(crate) fn fill() -> Self {
-        let wanted: String = setting("CASES", String::new());
-        let cases = Case::all().into_iter().filter(|case| case.to_string().contains(&wanted));
+        let filter: String = setting("CASES", String::new());
+        let cases = Case::all().into_iter().filter(|case| case.to_string().contains(&filter));
         let cases: Vec<_> = cases.collect();
-        assert!(!cases.is_empty(), "no case is called {wanted:?}");
+        assert!(!cases.is_empty(), "no case matches {filter:?}");
         let flavors = setting("FLAVORS", "milena".to_owned());
         let flavors = flavors.split(',').map(|name| match name {
             "kafka" => Flavor::Kafka,
@@ -63,13 +63,13 @@ impl Table {
     fn run(&self, row: usize, flavor: Flavor) {
         let case = self.cases[row];
         let outcome = catch_unwind(|| fixture::run(case, flavor)).ok();
-        let told = outcome.as_ref().map_or("could not go on".to_owned(), ToString::to_string);
-        eprintln!("{flavor:?} | {case} | {told}");
+        let summary = outcome.as_ref().map_or("panicked".to_owned(), ToString::to_string);
+        eprintln!("{flavor:?} | {case} | {summary}");
         let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
         outcomes.entry((row, flavor)).or_default().push(outcome);
     }
 
-    /// Rows of ours that are not whole in every try.
+    /// Returns the Milena rows that failed in at least one try.
     pub(crate) fn broken(&self) -> Vec<String> {
         let rows = (0..self.cases.len()).filter(|_| self.flavors.contains(&Flavor::Milena));
         let rows = rows.filter(|row| self.whole(*row, Flavor::Milena).0 < self.tries(*row, Flavor::Milena));
@@ -81,7 +81,7 @@ impl Table {
         outcomes.get(&(row, flavor)).map_or(0, Vec::len)
     }
 
-    /// How many tries were whole, and the fewest records that one left.
+    /// Returns the number of successful tries, and the lowest number of readable records in any try.
     fn whole(&self, row: usize, flavor: Flavor) -> (usize, String) {
         let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
         let outcomes = outcomes.get(&(row, flavor)).map(Vec::as_slice).unwrap_or_default();
@@ -89,7 +89,7 @@ impl Table {
         let worst = outcomes.iter().flatten().min_by_key(|outcome| outcome.readable);
         let worst = worst.map(|worst| format!("{} of {}", worst.readable, worst.acknowledged));
         let is_stuck = outcomes.iter().any(Option::is_none);
-        (whole, worst.filter(|_| !is_stuck).unwrap_or_else(|| "could not go on".to_owned()))
+        (whole, worst.filter(|_| !is_stuck).unwrap_or_else(|| "panicked".to_owned()))
     }
 
     fn cell(&self, row: usize, flavor: Flavor) -> String {
@@ -97,13 +97,13 @@ impl Table {
         format!("{worst} | {whole} of {}", self.tries(row, flavor))
     }
 
-    /// Prints it in Markdown.
+    /// Prints the table as Markdown.
     #[allow(clippy::print_stdout, reason = "the table is what `make test-disks` is for")]
     pub(crate) fn print(&self) {
         let columns =
             |text: &dyn Fn(&Flavor) -> String| self.flavors.iter().map(text).collect::<Vec<_>>().join(" | ");
-        let names = columns(&|flavor| format!("{flavor:?}: fewest records | {flavor:?}: whole tries"));
-        println!("\n| folder with | way | end | extent | {names} |");
+        let names = columns(&|flavor| format!("{flavor:?}: fewest records | {flavor:?}: successful tries"));
+        println!("\n| directory with | loss | shutdown | extent | {names} |");
         println!("|---|---|---|---|{}", "---|---|".repeat(self.flavors.len()));
         for (row, case) in self.cases.iter().enumerate() {
             println!("| {case} | {} |", columns(&|flavor| self.cell(row, *flavor)));

@@ -1,5 +1,5 @@
-//! A folder on a block device of its own, whose image is saved and put back as a snapshot of LVM or of a cloud volume is: every
-//! file comes back with its inode.
+//! A directory on a separate block device. Its image can be saved and restored like an LVM or cloud volume snapshot, so every
+//! file keeps its inode.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,22 +10,22 @@ use milena_tests::disk::{privileged, unmount};
 
 const SIZE: &str = "128M";
 
-/// Mounted for as long as this lives.
+/// A mounted volume. Dropping it unmounts the volume.
 #[derive(Debug)]
 pub(crate) struct Volume(PathBuf);
 
 impl Volume {
-    /// Moves what is in a folder to a new ext4.
-    pub(crate) fn mount(folder: &Path) -> Self {
-        fs::create_dir_all(folder).unwrap();
-        let (owner, image) = (fs::metadata(folder).unwrap(), folder.with_extension("image"));
+    /// Copies the contents of a directory to a new ext4 file system and mounts it there.
+    pub(crate) fn mount(dir: &Path) -> Self {
+        fs::create_dir_all(dir).unwrap();
+        let (owner, image) = (fs::metadata(dir).unwrap(), dir.with_extension("image"));
         let options = format!("root_owner={}:{}", owner.uid(), owner.gid());
         let mut format = privileged("mkfs.ext4");
-        run(format.args(["-q", "-O", "^has_journal", "-E", &options, "-d"]).args([folder, &image]).arg(SIZE));
-        mount(&image, folder);
-        // Apache Kafka refuses a log directory that has it.
-        run(privileged("rmdir").arg(folder.join("lost+found")));
-        Self(folder.to_owned())
+        run(format.args(["-q", "-O", "^has_journal", "-E", &options, "-d"]).args([dir, &image]).arg(SIZE));
+        mount(&image, dir);
+        // Apache Kafka rejects a log directory that contains `lost+found`.
+        run(privileged("rmdir").arg(dir.join("lost+found")));
+        Self(dir.to_owned())
     }
 }
 
@@ -35,23 +35,23 @@ impl Drop for Volume {
     }
 }
 
-/// Saves the volume of a folder while it is in use.
-pub(crate) fn snapshot(folder: &Path) {
-    let [image, snapshot] = ["image", "snapshot"].map(|it| folder.with_extension(it));
-    run(privileged("fsfreeze").arg("--freeze").arg(folder));
+/// Takes a snapshot of a directory's volume while it is in use.
+pub(crate) fn snapshot(dir: &Path) {
+    let [image, snapshot] = ["image", "snapshot"].map(|it| dir.with_extension(it));
+    run(privileged("fsfreeze").arg("--freeze").arg(dir));
     let copied = privileged("cp").arg("--sparse=always").args([image, snapshot]).status();
-    run(privileged("fsfreeze").arg("--unfreeze").arg(folder));
-    assert!(copied.unwrap().success(), "a snapshot of {}", folder.display());
+    run(privileged("fsfreeze").arg("--unfreeze").arg(dir));
+    assert!(copied.unwrap().success(), "a snapshot of {}", dir.display());
 }
 
 /// Mounts the snapshot in place of the volume.
-pub(crate) fn roll_back(folder: &Path) {
-    unmount(folder);
-    mount(&folder.with_extension("snapshot"), folder);
+pub(crate) fn roll_back(dir: &Path) {
+    unmount(dir);
+    mount(&dir.with_extension("snapshot"), dir);
 }
 
-fn mount(image: &Path, folder: &Path) {
-    run(privileged("mount").args(["-o", "loop"]).args([image, folder]));
+fn mount(image: &Path, dir: &Path) {
+    run(privileged("mount").args(["-o", "loop"]).args([image, dir]));
 }
 
 fn run(command: &mut Command) {

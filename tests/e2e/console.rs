@@ -1,4 +1,4 @@
-//! The console of a cluster in real pods, through its Service and through `kubectl milena console`.
+//! Tests the console of a cluster in real pods, through its Service and through `kubectl milena console`.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -13,7 +13,7 @@ use crate::kubernetes::eventually;
 #[test]
 fn a_user_of_the_cluster_reads_records_in_its_console() -> Result<()> {
     Fixture::new("console")?.check(|fixture| {
-        let (namespace, login) = (&fixture.namespace, "Authorization: Basic YWxpY2U6c2VjcmV0");
+        let (namespace, auth_header) = (&fixture.namespace, "Authorization: Basic YWxpY2U6c2VjcmV0");
         fixture.apply_cluster_with(
             "brokers: 3, deleteClaims: true, listeners: [{name: tls, port: 9093, tls: true, authentication: {type: scram-sha-512}}]",
         )?;
@@ -25,10 +25,10 @@ fn a_user_of_the_cluster_reads_records_in_its_console() -> Result<()> {
             command
         };
         let user = "run -- kafka-configs --alter --entity-type users --entity-name alice --add-config SCRAM-SHA-512=[password=secret]";
-        let made = plugin(user).output()?;
-        ensure!(made.status.success(), "{made:?}");
-        eventually(LIMIT, "the Service leads to the console", || {
-            let wget = ["exec", "client", "--", "/usr/bin/busybox", "wget", "-qO-", "--header", login];
+        let output = plugin(user).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        eventually(LIMIT, "the Service routes to the console", || {
+            let wget = ["exec", "client", "--", "/usr/bin/busybox", "wget", "-qO-", "--header", auth_header];
             let address = format!("http://{}:8080/records?topic=orders", namespace.field("service/demo-console", "{.spec.clusterIP}")?);
             Ok(namespace.kubectl(&[&wget[..], &[&address]].concat())?.contains("Records of orders").then_some(()))
         })?;
@@ -36,7 +36,7 @@ fn a_user_of_the_cluster_reads_records_in_its_console() -> Result<()> {
         let port = free_port()?;
         let mut forward = Process::start(plugin(&format!("console --no-browser --port {port}")))?;
         forward.line_with(&format!("http://localhost:{port}/"), LIMIT);
-        let page = http::ask(&format!("localhost:{port}"), "GET /", &format!("{login}\r\n"), b"")?;
+        let page = http::ask(&format!("localhost:{port}"), "GET /", &format!("{auth_header}\r\n"), b"")?;
         ensure!(page.body.contains("Broker 2") && page.body.contains("active controller"), "{page:?}");
         forward.terminate(LIMIT);
         eventually(LIMIT, "the forwarding ends with the command", || Ok(std::net::TcpStream::connect(("localhost", port)).err().map(drop)))

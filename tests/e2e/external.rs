@@ -1,5 +1,5 @@
-//! Clients that are not in the pod network: they reach each broker through its load balancer or a port of its node. The test
-//! plays the cloud, which gives the load balancers their addresses.
+//! Tests clients outside the pod network, which reach each broker through its load balancer or a node port. The test assigns the
+//! load balancer addresses, as a cloud provider would.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::load::under_load;
 use crate::replicated::roll;
 
 const TOPIC: &str = "orders";
-/// Addresses that nothing else in the test cluster has.
+/// Prefix of IP addresses that are unused in the test cluster.
 const ADDRESSES: &str = "10.99.1.10";
 
 #[test]
@@ -44,7 +44,7 @@ fn clients_reach_brokers_at_ports_of_their_nodes() -> Result<()> {
     })
 }
 
-/// The status says where clients begin, and none of them notices that all brokers restart.
+/// Connects to the bootstrap servers in the status, and checks that no client fails while all brokers restart.
 fn through_a_roll(fixture: &Fixture, spec: &str) -> Result<()> {
     fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
     fixture.topic(TOPIC, 6)?;

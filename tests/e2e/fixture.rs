@@ -1,7 +1,7 @@
-//! One test's namespace in a cluster where the operator is installed, with a pod in which kcat runs.
+//! Test fixture: a namespace for one test, with a kcat client pod, in a cluster where the operator is installed.
 //!
-//! The tests share the operator, so only one of them runs at a time. A namespace goes with its fixture, failed tests' too,
-//! after everything about it has been printed.
+//! The tests share the operator, so only one runs at a time. The namespace is deleted when the fixture is dropped. If the test
+//! failed, the namespace's state is printed first.
 
 use std::fs::File;
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -16,16 +16,16 @@ use crate::kafka::Kafka;
 use crate::kubernetes::{Namespace, eventually, repository, run};
 use crate::operator;
 
-/// How long anything that works may take on a busy machine with two cores.
+/// Timeout for any successful operation, generous enough for a busy machine with two cores.
 pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 pub(crate) const CLUSTER: &str = "kafkacluster/demo";
 /// Selects the brokers' pods.
 pub(crate) const BROKERS: &str =
     "--selector=kafka.milena.dev/cluster=demo,app.kubernetes.io/component=broker";
-/// Where `make demo` works.
+/// The namespace of `make demo`.
 const DEMO: &str = "truck-gps";
 const CLIENT_IMAGE: &str = "localhost/milena-e2e-client:dev";
-/// The broker's image by another name, as the next version has one.
+/// The broker image under another tag, to simulate an upgrade.
 pub(crate) const NEXT_IMAGE: &str = "localhost/milena-broker:e2e-next";
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -46,7 +46,7 @@ spec:
       securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 "#;
 
-/// A pod of a broker, by what tells it from its successor.
+/// Identifies a broker pod, so that a replacement or a restart can be detected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BrokerPod {
     pub(crate) name: String,
@@ -54,28 +54,28 @@ pub(crate) struct BrokerPod {
     pub(crate) restarts: String,
 }
 
-/// What a test has: see the file's head.
+/// A test's namespace and its exclusive use of the operator.
 pub(crate) struct Fixture {
     pub(crate) namespace: Namespace,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Fixture {
-    /// Installs the operator, makes the namespace and starts the client pod in it.
+    /// Installs the operator, creates the namespace and starts the client pod in it.
     pub(crate) fn new(name: &str) -> Result<Self> {
         let fixture = Self::without_client(name)?;
         fixture.start_client()?;
         Ok(fixture)
     }
 
-    /// Installs the operator and makes the namespace.
+    /// Installs the operator and creates the namespace.
     pub(crate) fn without_client(name: &str) -> Result<Self> {
-        let turn = take_turn();
+        let lock = take_turn();
         prepare()?;
         operator::install()?;
         let namespace = Namespace::new(format!("e2e-{name}"));
         namespace.create()?;
-        Ok(Self { namespace, _turn: turn })
+        Ok(Self { namespace, _turn: lock })
     }
 
     pub(crate) fn start_client(&self) -> Result<()> {
@@ -83,13 +83,13 @@ impl Fixture {
         self.namespace.wait("pod/client", "Ready", LIMIT)
     }
 
-    /// The same pod, outside the pod network: it has the addresses of its node.
+    /// Starts the client pod on the host network, outside the pod network.
     pub(crate) fn start_client_on_node(&self) -> Result<()> {
         self.namespace.apply(&CLIENT.replace("spec:\n", "spec:\n  hostNetwork: true\n"))?;
         self.namespace.wait("pod/client", "Ready", LIMIT)
     }
 
-    /// The same pod with Secrets: each is a folder of its name in `/secrets`.
+    /// Starts the client pod with each of `secrets` mounted at `/secrets/<name>`.
     pub(crate) fn start_client_with(&self, secrets: &[&str]) -> Result<()> {
         let mounts: Vec<_> =
             secrets.iter().map(|name| format!("{{name: {name}, mountPath: /secrets/{name}}}")).collect();
@@ -105,7 +105,7 @@ impl Fixture {
         self.apply_cluster_with(&format!("brokers: 1, deleteClaims: {delete_claims}"))
     }
 
-    /// Applies the cluster `demo` with this spec beside its storage.
+    /// Applies the cluster `demo` with `spec`, adding default storage unless `spec` starts with it.
     pub(crate) fn apply_cluster_with(&self, spec: &str) -> Result<()> {
         let storage = if spec.starts_with("storage:") { "" } else { "storage: {size: 1Gi}, " };
         self.namespace.apply(&format!(
@@ -116,26 +116,26 @@ impl Fixture {
         ))
     }
 
-    /// The cluster `demo` of one broker, ready.
+    /// Creates the single-broker cluster `demo` and waits until it is ready.
     pub(crate) fn cluster(&self, delete_claims: bool) -> Result<Kafka> {
         self.apply_cluster(delete_claims)?;
         self.namespace.wait(CLUSTER, "Ready", LIMIT)?;
         self.kafka()
     }
 
-    /// kcat, connected as the cluster's status says.
+    /// Returns a kcat client that uses the bootstrap servers in the cluster's status.
     pub(crate) fn kafka(&self) -> Result<Kafka> {
         let bootstrap = self.namespace.field(CLUSTER, "{.status.listeners[0].bootstrapServers}")?;
         ensure!(!bootstrap.is_empty(), "the status of {CLUSTER} has no bootstrap servers");
         Ok(Kafka::new(self.namespace.clone(), bootstrap))
     }
 
-    /// Applies a topic of the cluster `demo` and waits until it is there.
+    /// Applies a topic of the cluster `demo` and waits until it is ready.
     pub(crate) fn topic(&self, name: &str, partitions: usize) -> Result<()> {
         self.topic_with(name, &format!("partitions: {partitions}"))
     }
 
-    /// Applies a topic with this spec beside its cluster, and waits until it is so.
+    /// Applies a topic of the cluster `demo` with `spec`, and waits until it is ready.
     pub(crate) fn topic_with(&self, name: &str, spec: &str) -> Result<()> {
         self.namespace.apply(&format!(
             "apiVersion: kafka.milena.dev/v1alpha1\n\
@@ -148,18 +148,18 @@ impl Fixture {
         self.namespace.wait(&topic, "Ready", LIMIT)
     }
 
-    /// Waits until the status speaks of the newest spec.
+    /// Waits until the status has observed the newest generation of the spec.
     pub(crate) fn await_observed(&self, object: &str) -> Result<()> {
-        eventually(LIMIT, &format!("the status of {object} speaks of its spec"), || {
+        eventually(LIMIT, &format!("the status of {object} has observed its spec"), || {
             let generations =
                 self.namespace.field(object, "{.metadata.generation} {.status.observedGeneration}")?;
-            let (wanted, observed) = generations.split_once(' ').unwrap_or_default();
-            ensure!(wanted == observed, "generation {wanted}, observed {observed}");
+            let (desired, observed) = generations.split_once(' ').unwrap_or_default();
+            ensure!(desired == observed, "generation {desired}, observed {observed}");
             Ok(Some(()))
         })
     }
 
-    /// Name and UID of the pods of all brokers that are ready.
+    /// Returns the name and UID of each ready broker pod.
     pub(crate) fn ready_brokers(&self) -> Result<Vec<(String, String)>> {
         let template = "--output=jsonpath={range .items[*]}{.metadata.name} {.metadata.uid} \
                         {.status.containerStatuses[0].ready}{\"\\n\"}{end}";
@@ -172,14 +172,14 @@ impl Fixture {
         Ok(listing.lines().filter_map(pod).collect())
     }
 
-    /// The broker's pod, which is ready.
+    /// Returns the only broker pod. Fails unless there is exactly one and it is ready.
     pub(crate) fn broker_pod(&self) -> Result<BrokerPod> {
         let template = "--output=jsonpath={range .items[*]}{.metadata.name} {.metadata.uid} \
                         {.status.containerStatuses[0].restartCount} {.status.containerStatuses[0].ready}{\"\\n\"}{end}";
         let listing = self.namespace.kubectl(&["get", "pods", BROKERS, template])?;
         let words: Vec<&str> = listing.split_whitespace().collect();
         let &[name, uid, restarts, "true"] = words.as_slice() else {
-            return Err(anyhow!("not one ready broker pod: {listing:?}"));
+            return Err(anyhow!("expected exactly one ready broker pod: {listing:?}"));
         };
         Ok(BrokerPod { name: name.to_owned(), uid: uid.to_owned(), restarts: restarts.to_owned() })
     }
@@ -196,7 +196,7 @@ impl Fixture {
     }
 
     fn report(&self) {
-        let looks: [&[&str]; 5] = [
+        let commands: [&[&str]; 5] = [
             &["get", "kafkaclusters,kafkatopics,statefulsets,pods,persistentvolumeclaims", "--output=wide"],
             &[
                 "get",
@@ -207,16 +207,16 @@ impl Fixture {
             &["logs", BROKERS, "--tail=40", "--prefix", "--ignore-errors"],
             &["get", "events", "--sort-by=.lastTimestamp"],
         ];
-        for look in looks {
-            let said = self.namespace.kubectl(look).unwrap_or_else(|error| format!("{error:#}"));
-            eprintln!("--- kubectl {}\n{said}", look.join(" "));
+        for arguments in commands {
+            let output = self.namespace.kubectl(arguments).unwrap_or_else(|error| format!("{error:#}"));
+            eprintln!("--- kubectl {}\n{output}", arguments.join(" "));
         }
         let log = ["logs", "--selector=app.kubernetes.io/component=operator", "--tail=60", "--ignore-errors"];
-        let said = operator::namespace().kubectl(&log).unwrap_or_else(|error| format!("{error:#}"));
-        eprintln!("--- the operator's log\n{said}");
+        let output = operator::namespace().kubectl(&log).unwrap_or_else(|error| format!("{error:#}"));
+        eprintln!("--- the operator's log\n{output}");
     }
 
-    /// Runs the test's steps, and says everything about the namespace when one of them fails.
+    /// Runs the test's steps, and prints the state of the namespace if they fail.
     pub(crate) fn check(&self, steps: impl FnOnce(&Self) -> Result<()>) -> Result<()> {
         let outcome = steps(self);
         if outcome.is_err() {
@@ -227,22 +227,22 @@ impl Fixture {
 }
 
 impl Drop for Fixture {
-    /// The next test installs the operator again, which a topic's finalizer may need: nothing waits here.
+    /// Deletes the namespace without waiting. A topic's finalizer may need the operator, which the next test installs again.
     fn drop(&mut self) {
         if thread::panicking() {
             self.report();
         }
-        let gone = run(
+        let deleted = run(
             "kubectl",
             &["delete", "namespace", &self.namespace.name, "--ignore-not-found", "--wait=false"],
         );
-        if let Err(error) = gone {
+        if let Err(error) = deleted {
             eprintln!("{error:#}");
         }
     }
 }
 
-/// Waits until the namespaces of earlier tests are gone, with the help of the operator.
+/// Waits until the namespaces of earlier tests are deleted, which needs a running operator.
 pub(crate) fn wait_for_earlier_tests(own: Option<&Namespace>) -> Result<()> {
     eventually(LIMIT, "the namespaces of earlier tests are gone", || {
         let namespaces =
@@ -255,12 +255,12 @@ pub(crate) fn wait_for_earlier_tests(own: Option<&Namespace>) -> Result<()> {
     })
 }
 
-/// Waits for the tests before this one; one that panicked has left nothing that the next does not make anew.
+/// Waits for the previous test. A poisoned lock is ignored, because each test recreates everything that it needs.
 pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Waits for a demo that runs; it waits for these tests the same way.
+/// Takes the cluster lock that these tests share with the demo.
 fn lock_cluster() -> Result<File> {
     let path = paths::cache().join("kubernetes/turn");
     let file = File::options()
@@ -272,7 +272,7 @@ fn lock_cluster() -> Result<File> {
     Ok(file)
 }
 
-/// Once per run: the cluster is ours alone, and the client's image is in it.
+/// Locks the cluster and loads the test images into it, once per test run.
 pub(crate) fn prepare() -> Result<()> {
     static PREPARED: OnceLock<Result<File, String>> = OnceLock::new();
     let prepare = || {
@@ -288,7 +288,7 @@ pub(crate) fn prepare() -> Result<()> {
 
 fn load_client_image() -> Result<()> {
     let archive = std::env::temp_dir().join(format!("milena-e2e-client-{}.tar", std::process::id()));
-    let archive = archive.to_str().context("the temporary folder's name is text")?;
+    let archive = archive.to_str().context("the temporary directory's path is not UTF-8")?;
     let scripts = repository().join("hack/kubernetes");
     let script = |name: &str| scripts.join(name).to_string_lossy().into_owned();
     let path_of = |command: &str| {
@@ -303,7 +303,7 @@ fn load_client_image() -> Result<()> {
     loaded
 }
 
-/// Gives the broker's image, as `make images` left it, another name in the cluster.
+/// Loads the broker image from `make images` into the cluster under the tag `NEXT_IMAGE`.
 fn load_next_image() -> Result<()> {
     let images = paths::cache().join("kubernetes/images");
     let (from, to) = (images.join("milena-broker.tar"), images.join("milena-broker-next.tar"));
@@ -318,13 +318,13 @@ fn load_next_image() -> Result<()> {
     run(&load.to_string_lossy(), &[&to.to_string_lossy()]).map(drop)
 }
 
-/// How many nodes the cluster has.
+/// Returns the number of Kubernetes nodes.
 pub(crate) fn nodes() -> Result<usize> {
     Ok(run("kubectl", &["get", "nodes", "--output=name"])?.lines().count())
 }
 
-/// The tests uninstall the operator, which would leave other people's clusters alone with their finalizers. A demo that
-/// has ended is taken away, as the next demo would.
+/// Fails if there are KafkaClusters that do not belong to the tests. The tests uninstall the operator, which would leave their
+/// finalizers unhandled. A finished demo is deleted first, as the next demo would do.
 fn require_own_cluster() -> Result<()> {
     let definition = [
         "get",
@@ -342,7 +342,7 @@ fn require_own_cluster() -> Result<()> {
         listing.split_whitespace().filter(|namespace| !namespace.starts_with("e2e-")).collect();
     ensure!(
         others.is_empty(),
-        "KafkaClusters exist in {others:?}: these tests take the operator away, delete them first"
+        "KafkaClusters exist in {others:?}: delete them first, because these tests uninstall the operator"
     );
     Ok(())
 }

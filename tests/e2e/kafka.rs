@@ -1,4 +1,4 @@
-//! kcat inside the client pod: an ordinary client that finds the brokers through the cluster's DNS and Services.
+//! Runs kcat in the client pod, as an ordinary client that finds the brokers through cluster DNS and Services.
 
 use std::process::{Child, Command, Stdio};
 
@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use crate::kubernetes::Namespace;
 
-/// Seconds after which a client that gets no answer is killed.
+/// Seconds after which a hanging client is killed.
 const CLIENT_SECONDS_MAX: &str = "60";
 
-/// A Kafka cluster as its clients see it.
+/// A kcat client for one Kafka cluster.
 pub(crate) struct Kafka {
     namespace: Namespace,
     pub(crate) bootstrap: String,
-    /// Options of every client.
+    /// Options passed to every kcat command.
     options: Vec<String>,
 }
 
@@ -23,7 +23,7 @@ impl Kafka {
         Self { namespace, bootstrap, options: Vec::new() }
     }
 
-    /// The same cluster, for clients with these properties of librdkafka.
+    /// Returns a client that uses these librdkafka properties.
     pub(crate) fn with(self, properties: &[&str]) -> Self {
         let options = properties.iter().flat_map(|property| ["-X".to_owned(), (*property).to_owned()]);
         Self { options: options.collect(), ..self }
@@ -41,14 +41,14 @@ impl Kafka {
             "KILL",
             CLIENT_SECONDS_MAX,
         ];
-        // `-E`: all connections may be gone at once while a pod is replaced, which is no reason to end. `-m` is how long the
-        // first metadata may take.
+        // `-E`: do not exit when all connections are down, which can happen while a pod is replaced. `-m` is the timeout for the
+        // first metadata response.
         let kcat = ["/usr/bin/kcat", "-E", "-m", "45", "-b", &self.bootstrap];
         let options: Vec<_> = self.options.iter().map(String::as_str).collect();
         self.namespace.kubectl_with_input(&[&shell[..], &kcat[..], &options, arguments].concat(), input)
     }
 
-    /// kcat without a limit of its time.
+    /// Starts kcat without a time limit.
     pub(crate) fn spawn(&self, arguments: &[&str]) -> Result<Child> {
         let mut command = Command::new("kubectl");
         command.args(["--namespace", &self.namespace.name, "exec", "--stdin", "client", "--"]);
@@ -57,31 +57,31 @@ impl Kafka {
         command.spawn().context("start kubectl")
     }
 
-    /// What Metadata answers.
+    /// Returns the cluster metadata as JSON.
     pub(crate) fn metadata(&self) -> Result<Value> {
         serde_json::from_str(&self.kcat(&["-L", "-J"], "")?).context("parse the metadata")
     }
 
-    /// The records `name-0` to `name-(count-1)`, each acknowledged by all replicas.
+    /// Produces `count` numbered records with the prefix `name`, each acknowledged by all replicas.
     pub(crate) fn produce(&self, topic: &str, name: &str, count: usize) -> Result<()> {
         let idempotent = ["-X", "enable.idempotence=true", "-X", "message.timeout.ms=45000"];
         self.kcat(&[&["-P", "-t", topic], &idempotent[..]].concat(), &records(name, count).join("\n"))
             .map(drop)
     }
 
-    /// Every record of the topic, sorted.
+    /// Returns all records of the topic, sorted.
     pub(crate) fn consume_all(&self, topic: &str) -> Result<Vec<String>> {
         Ok(sorted(&self.kcat(&["-C", "-q", "-e", "-t", topic, "-o", "beginning"], "")?))
     }
 
-    /// The next `count` records for a group, sorted; it commits what it has read and leaves.
+    /// Consumes the next `count` records as a member of `group`, commits and leaves. Returns the records sorted.
     pub(crate) fn consume_as(&self, group: &str, topic: &str, count: usize) -> Result<Vec<String>> {
         let count = count.to_string();
         let options = ["-q", "-c", &count, "-X", "auto.offset.reset=earliest"];
         Ok(sorted(&self.kcat(&[&options[..], &["-G", group, topic]].concat(), "")?))
     }
 
-    /// Everything that was produced under these names is there, once.
+    /// Checks that the topic has exactly the records that were produced under these names, each once.
     pub(crate) fn has_exactly(&self, topic: &str, produced: &[(&str, usize)]) -> Result<()> {
         let mut expected: Vec<_> = produced.iter().flat_map(|(name, count)| records(name, *count)).collect();
         expected.sort();
@@ -97,7 +97,7 @@ impl Kafka {
     }
 }
 
-/// The records that `produce` sends.
+/// Returns the records that `produce` sends.
 pub(crate) fn records(name: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{name}-{number:05}")).collect()
 }

@@ -1,4 +1,4 @@
-//! kubectl and helm as the tests call them: run, apply, wait with a deadline, list everything that exists.
+//! Helpers that run kubectl and helm: apply manifests, wait with a deadline, and list all objects.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// Pause between two looks at a condition.
+/// Interval between two checks of a condition.
 const POLL: Duration = Duration::from_millis(200);
 
-/// What a cluster makes and removes by its own clockwork, and the definitions that people keep. An APIService comes with
-/// each group of custom resources and stays as long as its definitions.
+/// Kinds that are left out of comparisons: those that Kubernetes creates and removes by itself, and CRDs, which are kept on
+/// purpose. Each group of custom resources has an APIService that exists as long as its CRDs.
 const NOT_COMPARED: [&str; 5] = [
     "events",
     "events.events.k8s.io",
@@ -24,10 +24,10 @@ const NOT_COMPARED: [&str; 5] = [
 
 /// The root of the repository.
 pub(crate) fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the repository").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the repository").to_owned()
 }
 
-/// Runs a command to its end; its standard output, or an error that carries everything it said.
+/// Runs a command and returns its standard output. On failure, the error contains all of its output.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String> {
     run_with_input(program, arguments, "")
 }
@@ -44,8 +44,8 @@ pub(crate) fn run_with_input(program: &str, arguments: &[&str], input: &str) -> 
         .with_context(|| format!("start {program}"))?;
     let mut stdin = child.stdin.take().context("take standard input")?;
     let input = input.to_owned();
-    // A thread, because the command may write more than a pipe holds before it has read everything. A command that ends
-    // early closes the pipe: its exit status tells then.
+    // Write from a thread, because the command may fill its output pipe before it has read all input. A write error is ignored:
+    // if the command exits early, its exit status reports that.
     let writer = thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
     let output = child.wait_with_output().with_context(|| format!("run {program}"))?;
     drop(writer.join());
@@ -60,21 +60,21 @@ pub(crate) fn run_with_input(program: &str, arguments: &[&str], input: &str) -> 
     Ok(stdout)
 }
 
-/// Looks until there is an answer; past the deadline the error carries what the last look said.
+/// Calls `check` until it returns a value. After the deadline, fails with the error of the last call.
 pub(crate) fn eventually<T>(
     limit: Duration,
     what: &str,
-    mut look: impl FnMut() -> Result<Option<T>>,
+    mut check: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
-        let seen = look();
-        if let Ok(Some(answer)) = seen {
-            return Ok(answer);
+        let result = check();
+        if let Ok(Some(value)) = result {
+            return Ok(value);
         }
         if Instant::now() >= deadline {
             let seconds = limit.as_secs();
-            return match seen {
+            return match result {
                 Err(error) => Err(error.context(format!("{what}: not within {seconds} s"))),
                 Ok(_) => bail!("{what}: not within {seconds} s"),
             };
@@ -83,7 +83,7 @@ pub(crate) fn eventually<T>(
     }
 }
 
-/// Every object there is, as `kind.group namespace/name`, without what `NOT_COMPARED` lists.
+/// Lists all objects as `apiVersion kind namespace/name`, except the kinds in `NOT_COMPARED`.
 pub(crate) fn objects() -> Result<BTreeSet<String>> {
     let kinds = run("kubectl", &["api-resources", "--verbs=list", "--output=name"])?;
     let kinds: Vec<&str> = kinds.lines().filter(|kind| !NOT_COMPARED.contains(kind)).collect();
@@ -96,7 +96,7 @@ pub(crate) fn objects() -> Result<BTreeSet<String>> {
 
 /// Waits until exactly the objects of `before` exist; the error lists the difference.
 pub(crate) fn wait_for_objects(limit: Duration, before: &BTreeSet<String>) -> Result<()> {
-    eventually(limit, "the objects of before, and no others", || {
+    eventually(limit, "exactly the earlier objects exist", || {
         let now = objects()?;
         let left: Vec<_> = now.difference(before).collect();
         let lost: Vec<_> = before.difference(&now).collect();
@@ -116,7 +116,7 @@ impl Namespace {
         Self { name: name.into() }
     }
 
-    /// kubectl in this namespace.
+    /// Runs kubectl in this namespace.
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         self.kubectl_with_input(arguments, "")
     }
@@ -130,7 +130,7 @@ impl Namespace {
         self.kubectl_with_input(&["apply", "--filename=-"], manifest).map(drop)
     }
 
-    /// A field of an object by JSONPath, empty when it is not there.
+    /// Returns a field of an object by JSONPath, or an empty string if the field is missing.
     pub(crate) fn field(&self, object: &str, path: &str) -> Result<String> {
         self.kubectl(&["get", object, &format!("--output=jsonpath={path}")])
     }
@@ -143,12 +143,12 @@ impl Namespace {
             Ok(_) => Ok(()),
             Err(error) => {
                 let status = self.field(object, "{.status}").unwrap_or_default();
-                Err(error.context(format!("{object} says {status}")))
+                Err(error.context(format!("{object} has the status {status}")))
             }
         }
     }
 
-    /// Makes the namespace; one that is on its way out from an earlier run is waited for.
+    /// Creates the namespace, after deleting any namespace with this name from an earlier run.
     pub(crate) fn create(&self) -> Result<()> {
         self.delete()?;
         run("kubectl", &["create", "namespace", &self.name])?;
@@ -158,7 +158,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Deletes the namespace, if it is there, and waits until it is gone.
+    /// Deletes the namespace if it exists, and waits until it is gone.
     pub(crate) fn delete(&self) -> Result<()> {
         run("kubectl", &["delete", "namespace", &self.name, "--ignore-not-found", "--timeout=120s"]).map(drop)
     }

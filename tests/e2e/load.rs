@@ -1,5 +1,5 @@
-//! Clients that run through everything a test does: a producer whose every record all replicas must acknowledge, and a
-//! consumer in a group that must miss none. Both are kcat, with its own idea of time-outs and retries.
+//! Background load for a test. A producer needs every record acknowledged by all replicas, and a group consumer must miss none.
+//! Both are kcat with its default timeouts and retries.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,13 +15,13 @@ use crate::fixture::LIMIT;
 use crate::kafka::{Kafka, records};
 use crate::kubernetes::eventually;
 
-/// What the records are called.
+/// The prefix of the record values.
 const NAME: &str = "load";
-/// Records that are sent together, and how long after the last ones: 500 a second.
+/// Records per batch. With one batch every `SEND_INTERVAL`, the rate is 500 records per second.
 const TOGETHER: usize = 25;
 const PACE: Duration = Duration::from_millis(50);
 
-/// A client in the pod that ends with the test.
+/// A client process in the pod, which is killed on drop.
 struct Client(Child);
 
 impl Drop for Client {
@@ -31,7 +31,7 @@ impl Drop for Client {
     }
 }
 
-/// What the consumer has seen.
+/// The records that the consumer has received.
 struct Seen {
     records: BTreeSet<String>,
     again: usize,
@@ -53,38 +53,38 @@ impl Seen {
     }
 }
 
-/// Runs `steps` while records flow through `topic`: every send succeeds, and the consumer gets all of them.
+/// Runs `steps` while records flow through `topic`. Checks that every send succeeds and that the consumer gets all records.
 pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Result<()>) -> Result<()> {
-    let (done, seen) = (AtomicBool::new(false), Mutex::new(Seen::new()));
-    // `-E`: all connections may be gone at once for a moment, which is no reason to end.
+    let (done, progress) = (AtomicBool::new(false), Mutex::new(Seen::new()));
+    // `-E`: do not exit when all connections are briefly down.
     let read = ["-E", "-G", "throughout", topic, "-q", "-u", "-X", "auto.offset.reset=earliest"];
     let mut consumer = Client(kafka.spawn(&read)?);
     let mut producer = Client(kafka.spawn(&["-E", "-P", "-t", topic, "-X", "enable.idempotence=true"])?);
     let input = producer.0.stdin.take().context("the producer's input")?;
     let output = consumer.0.stdout.take().context("the consumer's output")?;
-    let mut complaints = producer.0.stderr.take().context("the producer's complaints")?;
+    let mut stderr = producer.0.stderr.take().context("the producer's stderr")?;
     thread::scope(|scope| {
-        scope.spawn(|| collect(output, &seen));
+        scope.spawn(|| collect(output, &progress));
         let sender = scope.spawn(|| send(input, &done));
-        let heard = scope.spawn(move || {
-            let mut said = String::new();
-            complaints.read_to_string(&mut said).map(|_| said)
+        let stderr_reader = scope.spawn(move || {
+            let mut errors = String::new();
+            stderr.read_to_string(&mut errors).map(|_| errors)
         });
-        let outcome = until_flowing(&seen).and_then(|()| steps());
+        let outcome = until_flowing(&progress).and_then(|()| steps());
         done.store(true, Ordering::Relaxed);
         let sent = sender.join().map_err(|_| anyhow!("the sender panicked"))?;
         outcome?;
         let ended = eventually(LIMIT, "the end of the producer", || Ok(producer.0.try_wait()?))?;
-        let said = heard.join().map_err(|_| anyhow!("the listener panicked"))??;
+        let errors = stderr_reader.join().map_err(|_| anyhow!("the stderr reader panicked"))??;
         ensure!(
-            ended.success() && !said.contains("Delivery failed"),
-            "the producer ended with {ended}: {said}"
+            ended.success() && !errors.contains("Delivery failed"),
+            "the producer ended with {ended}: {errors}"
         );
         let sent = sent?;
-        let missed = all_seen(&seen, sent);
+        let missed = all_seen(&progress, sent);
         let consumer_ended = consumer.0.try_wait()?;
         drop(consumer);
-        missed.with_context(|| format!("the consumer's end: {consumer_ended:?}"))?;
+        missed.with_context(|| format!("the consumer's exit status: {consumer_ended:?}"))?;
         kafka.has_exactly(topic, &[(NAME, sent)])
     })
 }
@@ -96,40 +96,40 @@ fn send(mut input: ChildStdin, done: &AtomicBool) -> Result<usize> {
             writeln!(input, "{NAME}-{number:05}").context("write to the producer")?;
         }
         sent += TOGETHER;
-        // This is the load's pace, nothing is waited for.
+        // This sleep only sets the rate of the load; it does not wait for a condition.
         thread::sleep(PACE);
     }
     Ok(sent)
 }
 
-fn collect(output: impl Read, seen: &Mutex<Seen>) {
+fn collect(output: impl Read, progress: &Mutex<Seen>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
-        seen.lock().unwrap_or_else(PoisonError::into_inner).take(line);
+        progress.lock().unwrap_or_else(PoisonError::into_inner).take(line);
     }
 }
 
-fn until_flowing(seen: &Mutex<Seen>) -> Result<()> {
+fn until_flowing(progress: &Mutex<Seen>) -> Result<()> {
     eventually(LIMIT, "records reach the consumer", || {
-        let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok((!seen.records.is_empty()).then_some(()))
+        let progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok((!progress.records.is_empty()).then_some(()))
     })
 }
 
-fn all_seen(seen: &Mutex<Seen>, sent: usize) -> Result<()> {
+fn all_seen(progress: &Mutex<Seen>, sent: usize) -> Result<()> {
     eventually(LIMIT, "the consumer has all records", || {
-        let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
         let missed: Vec<_> =
-            records(NAME, sent).into_iter().filter(|it| !seen.records.contains(it)).collect();
+            records(NAME, sent).into_iter().filter(|it| !progress.records.contains(it)).collect();
         ensure!(
             missed.is_empty(),
             "{} of {sent} are missing, the first is {:?}",
             missed.len(),
             missed.first()
         );
-        let pause = seen.longest_pause.as_secs_f64();
+        let pause = progress.longest_pause.as_secs_f64();
         eprintln!(
             "{sent} records sent, none failed, none missed, {} read again, longest pause {pause:.1} s",
-            seen.again
+            progress.again
         );
         Ok(Some(()))
     })

@@ -1,7 +1,7 @@
-//! Broker and operator as pods of a real Kubernetes, as people have them: the chart, manifests, a client in a pod.
+//! End-to-end tests of the broker and operator in a real Kubernetes, with the Helm chart, manifests and a client pod.
 //!
-//! Wants a cluster and the images in it (`make e2e` brings both up). The tests take turns, because they share the
-//! operator, install it and take it away.
+//! They need a cluster with the images loaded, which `make e2e` provides. The tests run one at a time, because they share the
+//! operator, and install and uninstall it.
 
 mod console;
 mod external;
@@ -28,18 +28,18 @@ const TOPIC: &str = "orders";
 #[test]
 fn a_cluster_is_ready_soon_after_it_is_applied() -> Result<()> {
     Fixture::new("ready")?.check(|fixture| {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let kafka = fixture.cluster(true)?;
-        println!("cluster applied -> Ready: {:.1} s (goal 10 s)", began.elapsed().as_secs_f64());
-        let began = Instant::now();
+        println!("cluster applied -> Ready: {:.1} s (goal 10 s)", started_at.elapsed().as_secs_f64());
+        let started_at = Instant::now();
         fixture.topic(TOPIC, 3)?;
-        println!("topic applied -> Ready: {:.1} s", began.elapsed().as_secs_f64());
+        println!("topic applied -> Ready: {:.1} s", started_at.elapsed().as_secs_f64());
 
         let metadata = kafka.metadata()?;
         let brokers = metadata["brokers"].as_array().context("brokers")?;
         ensure!(brokers.len() == 1, "{metadata}");
         let own_service = format!("demo-broker-0.{}.svc", fixture.namespace.name);
-        ensure!(brokers[0]["name"].to_string().contains(&own_service), "clients are told {}", brokers[0]);
+        ensure!(brokers[0]["name"].to_string().contains(&own_service), "the advertised broker is {}", brokers[0]);
         let topics = metadata["topics"].as_array().context("topics")?;
         let orders = topics.iter().find(|topic| topic["topic"] == TOPIC).context("the topic is not there")?;
         ensure!(orders["partitions"].as_array().is_some_and(|partitions| partitions.len() == 3), "{orders}");
@@ -55,7 +55,7 @@ fn a_broker_may_do_nothing_but_run() -> Result<()> {
         fixture.apply_cluster(true)?;
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
         let pod = format!("pod/{}", fixture.broker_pod()?.name);
-        // The kubelet starts no container as root under runAsNonRoot: a running one proves it.
+        // With runAsNonRoot the kubelet never starts a container as root, so a running container is not root.
         for (path, expected) in [
             ("{.spec.securityContext.runAsNonRoot}", "true"),
             ("{.spec.securityContext.seccompProfile.type}", "RuntimeDefault"),
@@ -82,9 +82,9 @@ fn records_and_committed_offsets_outlive_the_broker_pod() -> Result<()> {
             "the group missed records"
         );
 
-        let began = Instant::now();
+        let started_at = Instant::now();
         fixture.replace_broker_pod()?;
-        println!("broker pod deleted -> its successor Ready: {:.1} s", began.elapsed().as_secs_f64());
+        println!("broker pod deleted -> its successor Ready: {:.1} s", started_at.elapsed().as_secs_f64());
         kafka.has_exactly(TOPIC, &[("before", 500)])?;
         kafka.produce(TOPIC, "after", 100)?;
         kafka.has_exactly(TOPIC, &[("before", 500), ("after", 100)])?;
@@ -105,7 +105,7 @@ fn brokers_serve_and_come_back_while_there_is_no_operator() -> Result<()> {
         operator::scale(0)?;
         kafka.produce(TOPIC, "alone", 100)?;
         kafka.has_exactly(TOPIC, &[("alone", 100)])?;
-        ensure!(fixture.broker_pod()? == before, "the broker pod is another one");
+        ensure!(fixture.broker_pod()? == before, "the broker pod was restarted or replaced");
 
         let successor = fixture.replace_broker_pod()?;
         kafka.has_exactly(TOPIC, &[("alone", 100)])?;
@@ -123,20 +123,20 @@ fn clusters_outlive_upgrade_uninstallation_and_reinstallation_of_the_chart() -> 
         fixture.topic(TOPIC, 3)?;
         let pod = fixture.broker_pod()?;
         kafka.produce(TOPIC, "before", 50)?;
-        // Their topics would keep the chart, too.
+        // The topics of earlier tests would also block the uninstall.
         wait_for_earlier_tests(Some(&fixture.namespace))?;
 
         operator::upgrade()?;
         kafka.produce(TOPIC, "upgraded", 50)?;
 
-        // A topic whose deletion only the operator can finish: the chart refuses, and says which.
-        let Err(refusal) = operator::uninstall() else {
+        // The topic's deletion needs the operator, so the uninstall must fail and name the topic.
+        let Err(error) = operator::uninstall() else {
             bail!("uninstalled although {TOPIC} has a finalizer")
         };
         let pods = operator::namespace().kubectl(&["get", "deployment/milena-operator", "--output=name"])?;
-        ensure!(!pods.is_empty(), "the refused uninstallation took the operator");
-        ensure!(format!("{refusal:#}").contains(TOPIC), "the refusal does not name the topic: {refusal:#}");
-        operator::upgrade().context("upgrade after the refused uninstallation")?;
+        ensure!(!pods.is_empty(), "the rejected uninstall removed the operator");
+        ensure!(format!("{error:#}").contains(TOPIC), "the error does not name the topic: {error:#}");
+        operator::upgrade().context("upgrade after the rejected uninstall")?;
 
         let retain = [
             "patch",
@@ -175,7 +175,7 @@ fn a_cluster_made_anew_finds_its_volume_and_its_records() -> Result<()> {
         fixture.topic(TOPIC, 3)?;
         kafka.produce(TOPIC, "kept", 100)?;
         let id = fixture.namespace.field(CLUSTER, "{.status.clusterId}")?;
-        // Without its resource first, so that the topic itself stays.
+        // Delete the KafkaTopic first, with Retain, so that the topic itself stays.
         fixture.namespace.kubectl(&[
             "patch",
             "kafkatopic",
@@ -204,7 +204,7 @@ fn a_cluster_made_anew_finds_its_volume_and_its_records() -> Result<()> {
 #[test]
 fn deleting_everything_leaves_nothing_behind() -> Result<()> {
     {
-        let _turn = take_turn();
+        let _lock = take_turn();
         prepare()?;
         operator::install()?;
         wait_for_earlier_tests(None)?;
@@ -232,7 +232,7 @@ fn deleting_everything_leaves_nothing_behind() -> Result<()> {
     wait_for_objects(LIMIT, &nothing).context("after the operator was uninstalled")
 }
 
-/// The objects, once two looks in a row agree: what was deleted before goes first.
+/// Returns all objects once two consecutive listings are equal, so that earlier deletions have finished.
 fn objects_once_settled() -> Result<BTreeSet<String>> {
     let mut before = objects()?;
     kubernetes::eventually(LIMIT, "no object comes or goes", || {

@@ -1,4 +1,4 @@
-//! The operator as people have it: a Helm release of the chart in a namespace of its own.
+//! Installs and controls the operator as users do: as a Helm release in a dedicated namespace.
 
 use std::sync::OnceLock;
 use std::thread;
@@ -8,19 +8,19 @@ use anyhow::{Result, anyhow, ensure};
 
 use crate::kubernetes::{Namespace, eventually, run};
 
-/// The release of `make demo` has the same names, so that the two never fight over the custom resource definitions.
+/// `make demo` uses the same release name and namespace, so that two releases never conflict over the CRDs.
 const RELEASE: &str = "milena";
 const NAMESPACE: &str = "milena-system";
 const DEPLOYMENT: &str = "deployment/milena-operator";
 const PODS: &str = "--selector=app.kubernetes.io/component=operator";
 const SETTLED_WITHIN: Duration = Duration::from_secs(90);
 
-/// The namespace of the operator.
+/// Returns the operator's namespace.
 pub(crate) fn namespace() -> Namespace {
     Namespace::new(NAMESPACE)
 }
 
-/// Installs the chart unless it is there, and waits for its pods, which run the image as it was when the tests began.
+/// Installs the chart if needed, and waits for its pods. The first call replaces older pods, so they run the current image.
 pub(crate) fn install() -> Result<()> {
     static BEGIN: OnceLock<String> = OnceLock::new();
     apply_chart(BEGIN.get_or_init(moment))
@@ -44,7 +44,7 @@ fn apply_chart(annotation: &str) -> Result<()> {
     run("helm", &[&chart[..], &options[..]].concat()).map(drop)
 }
 
-/// Helm calls a release whose uninstallation was refused `uninstalling` until it is rolled back, and upgrades it no more.
+/// Rolls back a release whose uninstall was rejected. Helm keeps it in the state `uninstalling` and cannot upgrade it until then.
 fn take_back_uninstallation() -> Result<()> {
     let status = run("helm", &["list", "--uninstalling", "--short", "--namespace", NAMESPACE])?;
     if status.trim() != RELEASE {
@@ -53,12 +53,12 @@ fn take_back_uninstallation() -> Result<()> {
     run("helm", &["rollback", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout=90s"]).map(drop)
 }
 
-/// Uninstalls the chart; the error is what the chart has against it.
+/// Uninstalls the chart. Fails with the uninstall guard's message if the guard rejects it.
 pub(crate) fn uninstall() -> Result<()> {
     run("helm", &["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout=90s"]).map(drop)
 }
 
-/// Takes the operator's pods away, or gives them back, and waits for it.
+/// Scales the operator's Deployment and waits until that has taken effect.
 pub(crate) fn scale(replicas: usize) -> Result<()> {
     namespace().kubectl(&["scale", DEPLOYMENT, &format!("--replicas={replicas}")])?;
     if replicas > 0 {
@@ -67,12 +67,12 @@ pub(crate) fn scale(replicas: usize) -> Result<()> {
     wait_until_gone()
 }
 
-/// Kills the operator's pods some time into `step`, as a failing node would. Another has to go on where they were.
-pub(crate) fn killed_after<T>(moment: Duration, step: impl FnOnce() -> Result<T>) -> Result<T> {
+/// Runs `step` and kills the operator's pods after `delay`, as a node failure would. The new pod must continue the work.
+pub(crate) fn killed_after<T>(delay: Duration, step: impl FnOnce() -> Result<T>) -> Result<T> {
     thread::scope(|scope| {
         let killer = scope.spawn(|| {
-            // The moment is what is chosen at random; nothing is waited for.
-            thread::sleep(moment);
+            // This sleep sets the random time of the kill; it does not wait for a condition.
+            thread::sleep(delay);
             namespace().kubectl(&["delete", "pod", PODS, "--grace-period=0", "--force"])
         });
         let outcome = step();

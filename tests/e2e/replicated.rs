@@ -1,6 +1,6 @@
-//! Clusters of several brokers, while records flow: applied, grown, rolled, a pod killed, replicas moved, a node drained,
-//! and the operator killed in the midst of each. On one node or on several; `NODES=3 make kubernetes` makes three in
-//! three zones.
+//! Tests clusters with several brokers under load: creation, scaling, rolling restarts, a killed pod, reassignments and a node
+//! drain. The operator is killed during each step. The tests run on one or several Kubernetes nodes; `NODES=3 make kubernetes`
+//! creates three in three zones.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -18,25 +18,25 @@ use crate::operator;
 const TOPIC: &str = "orders";
 const SPEC: &str = "brokers: 3, deleteClaims: true";
 
-/// Does a step, in the midst of which the operator is killed: at some moment before `latest`, if the step lasts so long.
+/// Runs `step` and kills the operator at a random time before `latest`.
 fn unattended(what: &str, latest: Duration, step: impl FnOnce() -> Result<()>) -> Result<()> {
-    let moment = latest.mul_f64(RandomState::new().hash_one(what) as f64 / u64::MAX as f64);
-    let began = Instant::now();
-    operator::killed_after(moment, step)
-        .with_context(|| format!("{what}, operator killed after {moment:?}"))?;
-    let (took, killed) = (began.elapsed().as_secs_f64(), moment.as_secs_f64());
+    let delay = latest.mul_f64(RandomState::new().hash_one(what) as f64 / u64::MAX as f64);
+    let started_at = Instant::now();
+    operator::killed_after(delay, step)
+        .with_context(|| format!("{what}, operator killed after {delay:?}"))?;
+    let (took, killed) = (started_at.elapsed().as_secs_f64(), delay.as_secs_f64());
     eprintln!("{what}: {took:.1} s, the operator killed after {killed:.1} s");
     Ok(())
 }
 
-/// Replaces every broker by what another spec says.
+/// Applies `spec` and waits until the rolling restart has replaced every broker.
 pub(crate) fn roll(fixture: &Fixture, spec: &str) -> Result<()> {
     let before = fixture.ready_brokers()?;
     fixture.apply_cluster_with(spec)?;
     await_rolled(fixture, &before)
 }
 
-/// The zones of the replicas of each partition of the topic.
+/// Returns the zones of the replicas of each partition of the topic.
 fn zones(fixture: &Fixture, kafka: &Kafka) -> Result<Vec<BTreeSet<String>>> {
     let template =
         "--output=jsonpath={range .items[*]}{.metadata.labels['topology\\.kubernetes\\.io/zone']} {end}";
@@ -63,7 +63,7 @@ fn await_brokers(fixture: &Fixture) -> Result<()> {
     await_ready(fixture)
 }
 
-/// Waits until the cluster is ready with the newest spec, and all of its pods are others than `before`.
+/// Waits until all pods in `before` are replaced and the cluster is ready with the newest spec.
 fn await_rolled(fixture: &Fixture, before: &[(String, String)]) -> Result<()> {
     eventually(LIMIT * 2, "every broker was replaced", || {
         let now = fixture.ready_brokers()?;
@@ -118,10 +118,10 @@ fn one_broker_grows_to_three() -> Result<()> {
         let kafka = fixture.cluster(true)?;
         fixture.topic(TOPIC, 3)?;
         kafka.produce(TOPIC, "before", 200)?;
-        let began = Instant::now();
+        let started_at = Instant::now();
         fixture.apply_cluster_with("brokers: 3, deleteClaims: true, rebalance: true")?;
         await_brokers(fixture)?;
-        println!("one broker -> three: {:.1} s", began.elapsed().as_secs_f64());
+        println!("one broker -> three: {:.1} s", started_at.elapsed().as_secs_f64());
         fixture.topic_with(TOPIC, "partitions: 3, replicationFactor: 3")?;
         kafka.has_exactly(TOPIC, &[("before", 200)])
     })
@@ -150,7 +150,7 @@ fn brokers_come_and_go_under_load() -> Result<()> {
     })
 }
 
-/// Applies a spec, and waits until it is so.
+/// Applies `spec`, and waits until the cluster is ready and balanced.
 fn become_ready(fixture: &Fixture, spec: &str, brokers: usize) -> Result<()> {
     fixture.apply_cluster_with(spec)?;
     await_ready(fixture)?;
@@ -175,7 +175,7 @@ fn controllers_move_to_pods_of_their_own_and_back_under_load() -> Result<()> {
                     become_ready(fixture, spec, 3)
                 })?;
                 let pods = ["get", "pods", "-l=app.kubernetes.io/component=controller", "--output=name"];
-                eventually(LIMIT, "as many controllers as asked for", || {
+                eventually(LIMIT, "the desired number of controllers", || {
                     let pods = fixture.namespace.kubectl(&pods)?;
                     ensure!(pods.lines().count() == controllers, "{pods}");
                     Ok(Some(()))
@@ -198,7 +198,7 @@ fn volumes_move_to_another_class_under_load() -> Result<()> {
                 let spec = format!("storage: {{size: 1Gi, storageClassName: spare, volumes: 2}}, {SPEC}");
                 fixture.apply_cluster_with(&spec)?;
                 fixture.await_observed(CLUSTER)?;
-                // Three brokers, one after the other, fill their volumes.
+                // Each of the three brokers must replicate its data to the new volumes in turn.
                 fixture.namespace.wait(CLUSTER, "Ready", LIMIT * 3)?;
                 let classes = "--output=jsonpath={.items[*].spec.storageClassName}";
                 let classes = fixture.namespace.kubectl(&["get", "persistentvolumeclaims", classes])?;
@@ -209,7 +209,7 @@ fn volumes_move_to_another_class_under_load() -> Result<()> {
     })
 }
 
-/// Waits until no replica has to move any more.
+/// Waits until the replicas are balanced.
 fn await_balance(fixture: &Fixture) -> Result<()> {
     fixture.namespace.wait(CLUSTER, "Balanced", LIMIT)
 }
@@ -218,16 +218,16 @@ fn await_balance(fixture: &Fixture) -> Result<()> {
 fn dedicated_controllers_and_brokers_roll_under_load() -> Result<()> {
     Fixture::new("dedicated")?.check(|fixture| {
         let spec = "brokers: 3, controllers: {storage: {size: 1Gi}}, deleteClaims: true";
-        let began = Instant::now();
+        let started_at = Instant::now();
         fixture.apply_cluster_with(spec)?;
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        println!("three brokers, three controllers -> Ready: {:.1} s", began.elapsed().as_secs_f64());
+        println!("three brokers, three controllers -> Ready: {:.1} s", started_at.elapsed().as_secs_f64());
         fixture.topic(TOPIC, 6)?;
         let kafka = fixture.kafka()?;
         under_load(&kafka, TOPIC, || {
-            let began = Instant::now();
+            let started_at = Instant::now();
             roll(fixture, &format!("{spec}, config: {{num.partitions: 2}}"))?;
-            println!("both rolled: {:.1} s", began.elapsed().as_secs_f64());
+            println!("both rolled: {:.1} s", started_at.elapsed().as_secs_f64());
             Ok(())
         })
     })
@@ -236,10 +236,10 @@ fn dedicated_controllers_and_brokers_roll_under_load() -> Result<()> {
 #[test]
 fn a_drained_node_takes_one_broker_with_it_until_it_is_back() -> Result<()> {
     Fixture::new("drain")?.check(|fixture| {
-        let began = Instant::now();
+        let started_at = Instant::now();
         fixture.apply_cluster_with(SPEC)?;
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        println!("three brokers applied -> Ready: {:.1} s (goal 10 s)", began.elapsed().as_secs_f64());
+        println!("three brokers applied -> Ready: {:.1} s (goal 10 s)", started_at.elapsed().as_secs_f64());
         fixture.topic(TOPIC, 6)?;
         let kafka = fixture.kafka()?;
         let zones = zones(fixture, &kafka)?;
@@ -258,8 +258,8 @@ fn drain_and_uncordon(fixture: &Fixture) -> Result<()> {
     let drained = run("kubectl", &["drain", &node, broker, "--force", "--timeout=80s"]);
     let pending = drained.and_then(|_| {
         eventually(LIMIT, "the broker waits for its node", || {
-            let of = "{.metadata.uid} {.status.phase}";
-            let pod = fixture.namespace.field("pod/demo-broker-1", of)?;
+            let template = "{.metadata.uid} {.status.phase}";
+            let pod = fixture.namespace.field("pod/demo-broker-1", template)?;
             ensure!(pod.ends_with("Pending") && !pod.starts_with(&uid), "{pod}");
             Ok(Some(()))
         })
@@ -277,7 +277,7 @@ fn brokers_restart_when_somebody_approves() -> Result<()> {
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
         let before = fixture.ready_brokers()?;
         fixture.apply_cluster_with(&format!("{spec}, config: {{num.partitions: 2}}"))?;
-        let plan = eventually(LIMIT, "a plan that waits", || {
+        let plan = eventually(LIMIT, "a plan waiting for approval", || {
             let reason = "{.status.conditions[?(@.type=='Ready')].reason}";
             let reason = fixture.namespace.field(CLUSTER, reason)?;
             ensure!(reason == "ApprovalPending", "{reason}");
@@ -286,7 +286,7 @@ fn brokers_restart_when_somebody_approves() -> Result<()> {
         let (id, step) = plan.split_once(' ').context("a step")?;
         let expected = "restart demo-broker-0, demo-broker-1, demo-broker-2: the spec has changed";
         ensure!(step == expected, "{step}");
-        ensure!(fixture.ready_brokers()? == before, "nothing restarts before that");
+        ensure!(fixture.ready_brokers()? == before, "a broker restarted before the approval");
         fixture.namespace.kubectl(&["annotate", CLUSTER, &format!("kafka.milena.dev/approved-plan={id}")])?;
         await_rolled(fixture, &before)
     })

@@ -1,4 +1,4 @@
-//! Clusters with certificates in real pods: Secrets that the kubelet mounts, replaced while clients go on and no pod restarts.
+//! Tests certificates in real pods: mounted Secrets are replaced while clients keep working and no pod restarts.
 
 use anyhow::{Result, ensure};
 use milena_tests::ca::Authority;
@@ -9,34 +9,34 @@ use crate::kubernetes::eventually;
 use crate::load::under_load;
 
 const TOPIC: &str = "orders";
-/// How often the authority is replaced.
+/// Number of CA rotations.
 const AUTHORITIES: usize = 20;
-/// The three lines that close a cluster, and a user whom no rule restricts.
+/// A spec with TLS, client certificates and ACLs, in which `alice` is a super user.
 const CLOSED: &str = "brokers: 3, deleteClaims: true, \
     listeners: [{name: tls, port: 9093, tls: true, authentication: {type: tls}}], \
     authorization: {type: simple, superUsers: ['CN=alice,O=Milena']}";
 
-/// A file of a Secret.
+/// Returns one decoded key of a Secret.
 fn file(fixture: &Fixture, secret: &str, name: &str) -> Result<String> {
     let template = format!("--output=go-template={{{{index .data \"{name}\" | base64decode}}}}");
     fixture.namespace.kubectl(&["get", "secret", secret, &template])
 }
 
-/// A Secret `alice` with a certificate of the cluster's authority.
+/// Applies the Secret `alice` with a certificate signed by the cluster CA.
 fn alice(fixture: &Fixture) -> Result<()> {
-    let authority =
+    let ca =
         Authority::from_pem(&file(fixture, "demo-ca", "ca.crt")?, &file(fixture, "demo-ca", "ca.key")?)?;
-    let issued = authority.issue("alice", &[])?;
+    let issued = ca.issue("alice", &[])?;
     let files = serde_json::json!({"user.crt": issued.certificate, "user.key": issued.key});
     fixture
         .namespace
         .apply(&format!("{{apiVersion: v1, kind: Secret, metadata: {{name: alice}}, stringData: {files}}}"))
 }
 
-/// Gives `alice` a new certificate, and waits until the client's pod has it and what it shall trust.
+/// Issues a new certificate to `alice`, and waits until the client pod has it and the current CA certificates.
 fn renew_alice(fixture: &Fixture, round: usize) -> Result<()> {
     alice(fixture)?;
-    // A kubelet looks at the Secrets of a pod when the pod changes, else within a minute or two.
+    // A kubelet refreshes Secret volumes when the pod changes, and otherwise within a minute or two.
     fixture.namespace.kubectl(&["annotate", "pod", "client", "--overwrite", &format!("round={round}")])?;
     for (secret, name) in [("alice", "user.crt"), ("demo-ca-cert", "ca.crt")] {
         eventually(LIMIT * 2, &format!("the client has the new {name}"), || {
@@ -70,7 +70,7 @@ fn keys_and_authorities_change_under_load_without_a_restart() -> Result<()> {
         fixture.topic(TOPIC, 6)?;
         alice(fixture)?;
         fixture.start_client_with(&["demo-ca-cert", "alice"])?;
-        // Who may run commands in the pod of a broker administers the cluster.
+        // Commands run in a broker pod have super user permissions.
         let command = ["exec", "demo-broker-0", "--", "/usr/bin/milena", "topic", "list"];
         let listed = fixture.namespace.kubectl(&command)?;
         ensure!(listed.contains(TOPIC), "{listed}");
@@ -80,18 +80,18 @@ fn keys_and_authorities_change_under_load_without_a_restart() -> Result<()> {
         let before = fixture.ready_brokers()?;
         under_load(&with_certificate(fixture.kafka()?), TOPIC, || {
             for generation in 1..=AUTHORITIES {
-                let authority = file(fixture, "demo-ca", "ca.crt")?;
+                let ca = file(fixture, "demo-ca", "ca.crt")?;
                 fixture.apply_cluster_with(&format!("{CLOSED}, clusterCa: {{generation: {generation}}}"))?;
-                eventually(LIMIT * 2, &format!("authority {generation} signs"), || {
-                    Ok((file(fixture, "demo-ca", "ca.crt")? != authority).then_some(()))
+                eventually(LIMIT * 2, &format!("CA {generation} is signing"), || {
+                    Ok((file(fixture, "demo-ca", "ca.crt")? != ca).then_some(()))
                 })?;
             }
             let node = file(fixture, "demo-broker", "tls.crt")?;
             fixture.namespace.kubectl(&["delete", "secret", "demo-broker"])?;
-            eventually(LIMIT, "nodes have other keys", || {
+            eventually(LIMIT, "nodes have new keys", || {
                 Ok((file(fixture, "demo-broker", "tls.crt")? != node).then_some(()))
             })?;
-            // The clients that look at the records in the end are new ones.
+            // The final check of the records starts new clients, which need a current certificate.
             renew_alice(fixture, AUTHORITIES)
         })?;
         ensure!(fixture.ready_brokers()? == before, "a pod has restarted");

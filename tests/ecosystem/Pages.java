@@ -7,7 +7,7 @@ import org.apache.kafka.common.acl.AclBindingFilter;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.SecurityDisabledException;
 
-/** What the pages of Kafdrop ask a cluster. Arguments: brokers, a topic, a group. */
+/** Sends the admin requests that Kafdrop's pages use. Arguments: brokers, a topic, a group. */
 public class Pages {
     public static void main(String[] arguments) throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", arguments[0]))) {

@@ -7,7 +7,7 @@ import org.apache.kafka.streams.StreamsConfig;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
 
-/** Counts the words of the topic `text` into the topic `counts`. Arguments: brokers, folder for its state, guarantee, any key=value. */
+/** Counts the words of topic `text` into topic `counts`. Arguments: brokers, state directory, guarantee, any key=value. */
 public class WordCount {
     public static void main(String[] arguments) {
         Properties properties = new Properties();

@@ -8,7 +8,7 @@ use milena_tests::{TestBroker, java};
 
 #[test]
 fn suite_of_franz_go_passes() {
-    // As in that project's own CI: its share consumers release records more often than five times.
+    // Same setting as in franz-go's CI, because its share consumers release records more than five times.
     let broker =
         TestBroker::start_with(Flavor::wanted(), &[("group.share.delivery.count.limit", "10")]).unwrap();
     let mut suite = Command::new("go");

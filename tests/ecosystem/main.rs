@@ -1,6 +1,6 @@
-//! Programs that people run beside Kafka, from Maven Central: Connect, MirrorMaker 2, Streams, and what Kafdrop asks.
+//! Tests programs from Kafka's ecosystem, installed from Maven Central: Connect, MirrorMaker 2, Streams, and Kafdrop's requests.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,13 +44,13 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-fn write(folder: &TempDir, name: &str, text: &str) -> String {
-    let path = folder.path().join(name);
+fn write(dir: &TempDir, name: &str, text: &str) -> String {
+    let path = dir.path().join(name);
     fs::write(&path, text).unwrap();
     path.to_string_lossy().into_owned()
 }
 
-/// A connector that reads or writes a file.
+/// Returns the config of a connector that reads or writes a file.
 fn connector(kind: &str, topics: &str, file: &Path) -> BTreeMap<String, String> {
     let class = format!("org.apache.kafka.connect.file.FileStream{kind}Connector");
     let entries = [("name", kind), ("connector.class", &class), ("tasks.max", "1"), (topics, "lines")];
@@ -72,26 +72,26 @@ fn wait_for_lines(worker: &mut Process, file: &Path) {
 #[test]
 fn connect_moves_lines_from_file_to_file() {
     let broker = TestBroker::start().unwrap();
-    let folder = TempDir::with_prefix("milena-connect-").unwrap();
-    let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+    let dir = TempDir::with_prefix("milena-connect-").unwrap();
+    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     fs::write(&from, LINES).unwrap();
     let worker = format!(
         "bootstrap.servers={}\n{CONVERTERS}offset.storage.file.filename={}\noffset.flush.interval.ms=500\n\
          listeners=http://127.0.0.1:{}\n",
         broker.bootstrap(),
-        folder.path().join("offsets").display(),
+        dir.path().join("offsets").display(),
         free_port().unwrap()
     );
     let mut command = java();
     command.arg("org.apache.kafka.connect.cli.ConnectStandalone").arg(write(
-        &folder,
+        &dir,
         "worker.properties",
         &worker,
     ));
     for (kind, topics, file) in [("Source", "topic", &from), ("Sink", "topics", &to)] {
         let entries = connector(kind, topics, file);
         let text: String = entries.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-        command.arg(write(&folder, &format!("{kind}.properties"), &text));
+        command.arg(write(&dir, &format!("{kind}.properties"), &text));
     }
     wait_for_lines(&mut Process::start(command).unwrap(), &to);
 }
@@ -99,8 +99,8 @@ fn connect_moves_lines_from_file_to_file() {
 #[test]
 fn connect_keeps_its_state_in_topics() {
     let broker = TestBroker::start().unwrap();
-    let folder = TempDir::with_prefix("milena-connect-").unwrap();
-    let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+    let dir = TempDir::with_prefix("milena-connect-").unwrap();
+    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     fs::write(&from, LINES).unwrap();
     let rest = format!("http://127.0.0.1:{}", free_port().unwrap());
     let mut text = format!(
@@ -111,7 +111,7 @@ fn connect_keeps_its_state_in_topics() {
     for topic in ["offset", "config", "status"] {
         text += &format!("{topic}.storage.topic=connect-{topic}s\n{topic}.storage.replication.factor=1\n");
     }
-    let properties = write(&folder, "worker.properties", &text);
+    let properties = write(&dir, "worker.properties", &text);
     let start = || {
         let mut command = java();
         command.arg("org.apache.kafka.connect.cli.ConnectDistributed").arg(&properties);
@@ -133,7 +133,7 @@ fn connect_keeps_its_state_in_topics() {
     let more = "four\n";
     fs::write(&from, format!("{LINES}{more}")).unwrap();
     let _worker = start();
-    eventually("only what is new", PATIENCE, || (fs::read_to_string(&to).ok()? == more).then_some(()));
+    eventually("only the new line", PATIENCE, || (fs::read_to_string(&to).ok()? == more).then_some(()));
 }
 
 fn record(topic: &str, value: &str) -> ProducerRecord {
@@ -151,7 +151,7 @@ async fn send(admin: &Arc<Admin>, topic: &str, values: &[&str]) {
     }
 }
 
-/// Reads until `is_enough`, from the start of partition 0.
+/// Reads partition 0 from its start until `is_enough` accepts the latest value of each key.
 async fn read(admin: &Arc<Admin>, topic: &str, is_enough: impl Fn(&BTreeMap<Vec<u8>, Vec<u8>>) -> bool) {
     let end = tokio::time::Instant::now() + PATIENCE;
     let mut consumer = Consumer::new(admin.clone(), ConsumerOptions::default());
@@ -176,7 +176,7 @@ fn mirror_maker_copies_topics_and_translates_offsets() {
         let offsets = [(("orders".to_owned(), PartitionIndex(0)), 2)].into();
         admins[0].alter_group_offsets("readers", &offsets).await.unwrap();
     });
-    let folder = TempDir::with_prefix("milena-mirror-").unwrap();
+    let dir = TempDir::with_prefix("milena-mirror-").unwrap();
     let mut text = format!(
         "clusters=from,to\nfrom.bootstrap.servers={}\nto.bootstrap.servers={}\nfrom->to.enabled=true\n\
          from->to.topics=orders\nfrom->to.groups=readers\nsync.group.offsets.enabled=true\noffset.lag.max=0\n",
@@ -201,7 +201,7 @@ fn mirror_maker_copies_topics_and_translates_offsets() {
     }
     let mut command = java();
     command.arg("org.apache.kafka.connect.mirror.MirrorMaker").arg(write(
-        &folder,
+        &dir,
         "mirror.properties",
         &text,
     ));
@@ -224,7 +224,7 @@ fn streams_count_words_exactly_once() {
     count_words("exactly_once_v2");
 }
 
-/// The application is killed between two lines. With either guarantee nothing is under way then.
+/// Kills the application between two input lines. With either guarantee, no record is in flight at that point.
 fn count_words(guarantee: &str) {
     let broker = TestBroker::start().unwrap();
     let admin = Arc::new(Admin::new([broker.bootstrap()], Options::default()));
@@ -233,10 +233,10 @@ fn count_words(guarantee: &str) {
         send(&admin, "text", &["a b a"]).await;
         send(&admin, "counts", &[""]).await;
     });
-    let folder = TempDir::with_prefix("milena-streams-").unwrap();
+    let dir = TempDir::with_prefix("milena-streams-").unwrap();
     let start = || {
         let mut command = java();
-        command.arg(source("WordCount.java")).arg(broker.bootstrap()).arg(folder.path()).arg(guarantee);
+        command.arg(source("WordCount.java")).arg(broker.bootstrap()).arg(dir.path()).arg(guarantee);
         Process::start(command).unwrap()
     };
     let has = |word: &str, count: i64| {
@@ -245,7 +245,7 @@ fn count_words(guarantee: &str) {
     };
     let mut streams = start();
     runtime.block_on(read(&admin, "counts", has("a", 2)));
-    // The offsets of the line, and of the three words on their way to be counted.
+    // Wait for the committed offsets of the input line and of its three words in the repartition topic.
     let is_committed = async || {
         let offsets = admin.group_offsets("word-count").await.unwrap();
         let reaches = |is_line: bool, end: i64| {

@@ -25,7 +25,7 @@ const WORDS: usize = 30;
 const WORDS_PER_LINE: usize = 4;
 const REPARTITION: &str = "word-count-words-repartition";
 const CHANGELOG: &str = "word-count-words-changelog";
-/// The timestamp with which ListOffsets asks for the log start offset.
+/// The ListOffsets timestamp that selects the log start offset.
 const EARLIEST: i64 = -2;
 
 const BROKER_SETTINGS: [(&str, &str); 7] = [
@@ -152,7 +152,7 @@ fn repartition_start(cluster: &TestCluster) -> Option<i64> {
     Some(response.topics[0].partitions[0].offset).filter(|offset| *offset >= 0)
 }
 
-/// Whether every running broker says that `condition` holds for all partitions, including those of internal topics.
+/// Whether `condition` holds for all partitions, including internal ones, in the metadata of every running broker.
 fn all_partitions(cluster: &TestCluster, condition: impl Fn(&MetadataResponsePartition) -> bool) -> bool {
     let request = MetadataRequest { topics: None, ..Default::default() };
     let agrees = |node: &Node| {
@@ -226,7 +226,7 @@ fn streams_counts_are_exact_while_brokers_are_killed() {
     await_totals(&fixture.cluster, "counts", &expected);
     fixture.streams.terminate(PATIENCE);
     for (word, counts) in await_totals(&fixture.cluster, "counts", &expected) {
-        let wrong = (1_i64..).zip(counts).find(|(wanted, count)| wanted != count);
+        let wrong = (1_i64..).zip(counts).find(|(expected_count, count)| expected_count != count);
         assert_eq!(wrong, None, "each count of {word} is committed once and in order");
     }
     let changelog = await_totals(&fixture.cluster, CHANGELOG, &expected);

@@ -1,8 +1,8 @@
-//! Takes a fuzzer's bytes apart: numbers and chunks, the empty one when nothing is left.
+//! Splits fuzzer input into numbers and chunks. Exhausted input yields zeros and empty chunks.
 
 use bytes::Bytes;
 
-/// What is left of the bytes.
+/// The unread part of the input.
 pub(crate) struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -24,7 +24,7 @@ impl<'a> Input<'a> {
         u16::from_be_bytes([self.byte(), self.byte()])
     }
 
-    /// Two bytes of length, then that many.
+    /// Reads a two-byte length, then that many bytes.
     pub(crate) fn chunk(&mut self) -> &'a [u8] {
         let length = usize::from(self.u16()).min(self.0.len());
         let (chunk, rest) = self.0.split_at(length);
@@ -37,7 +37,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// A chunk as [`Input::chunk`] reads it.
+/// Encodes `bytes` in the format that [`Input::chunk`] reads.
 pub(crate) fn chunk(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).expect("seeds are small");
     [&length.to_be_bytes()[..], bytes].concat()

@@ -1,4 +1,4 @@
-//! libFuzzer over the target that `MILENA_FUZZ_TARGET` names. Its seeds go to the folder `MILENA_FUZZ_SEEDS`.
+//! Runs the target named by `MILENA_FUZZ_TARGET` under libFuzzer. Writes its seeds to the directory `MILENA_FUZZ_SEEDS`.
 
 #![no_main]
 
@@ -7,7 +7,7 @@ mod input;
 mod memory;
 mod targets;
 #[path = "../golden/vector.rs"]
-#[allow(dead_code, reason = "the golden tests read more of a vector")]
+#[allow(dead_code, reason = "the golden tests use the other fields of a vector")]
 mod vector;
 
 use std::sync::LazyLock;
@@ -20,15 +20,15 @@ static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     let name = env::var("MILENA_FUZZ_TARGET").expect("MILENA_FUZZ_TARGET names a target");
     let target = TARGETS.iter().find(|target| target.name == name);
     target.unwrap_or_else(|| {
-        panic!("{name} is none of {:?}", TARGETS.iter().map(|t| t.name).collect::<Vec<_>>())
+        panic!("{name} is not one of {:?}", TARGETS.iter().map(|t| t.name).collect::<Vec<_>>())
     })
 });
 
 fn write_seeds() {
-    let Some(folder) = env::var_os("MILENA_FUZZ_SEEDS").map(std::path::PathBuf::from) else { return };
-    fs::create_dir_all(&folder).expect("make the folder of the seeds");
+    let Some(dir) = env::var_os("MILENA_FUZZ_SEEDS").map(std::path::PathBuf::from) else { return };
+    fs::create_dir_all(&dir).expect("create the seed directory");
     for (index, seed) in (TARGET.seeds)().iter().enumerate() {
-        fs::write(folder.join(format!("seed-{index}")), seed).expect("write a seed");
+        fs::write(dir.join(format!("seed-{index}")), seed).expect("write a seed");
     }
 }
 

@@ -1,11 +1,11 @@
-//! Every fuzz target over its seeds and a few mutants of them: `make fuzz` runs the same targets for as long as one likes.
+//! Runs every fuzz target on its seeds and a few mutations of them. `make fuzz` runs the same targets for a chosen duration.
 
 mod input;
 #[path = "../golden/memory.rs"]
 mod memory;
 mod targets;
 #[path = "../golden/vector.rs"]
-#[allow(dead_code, reason = "the golden tests read more of a vector")]
+#[allow(dead_code, reason = "the golden tests use the other fields of a vector")]
 mod vector;
 
 use targets::TARGETS;

@@ -1,13 +1,13 @@
 #!/bin/bash
-# Fuzzes every target in turn for the given number of seconds in all, on one core, and prints what was done.
-# Corpora, logs and findings lie in ~/.cache/milena/fuzz; the run fails at its end if there was a finding.
+# Fuzzes the targets in turn on one core, for the given total number of seconds, and prints statistics.
+# Corpora, logs and findings are stored in ~/.cache/milena/fuzz. The script fails at the end if there was a finding.
 set -euo pipefail
 cd "$(dirname "$0")"
 total_s=${1:?seconds}
 only=${2:-requests messages batches metadata groups files config security}
 work=${MILENA_FUZZ_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/milena/fuzz}
 host=$(rustc -vV | sed -n 's/^host: //p')
-# What cargo-fuzz passes, without a sanitizer: the code under test is safe Rust, the allocator of the targets counts.
+# The flags of cargo-fuzz without a sanitizer: the code under test is safe Rust, and the targets count their allocations.
 export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing -Ccodegen-units=4"

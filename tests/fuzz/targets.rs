@@ -1,5 +1,5 @@
-//! What is fuzzed: each target reads any bytes as one kind of outside input and holds the answer to what must be true
-//! of it. A target panics when it is not; it never panics because its input is wrong.
+//! The fuzz targets. Each parses arbitrary bytes as one kind of external input and checks invariants of the result.
+//! A target panics if an invariant is violated. It never panics only because its input is invalid.
 
 use crate::memory::allocated_by;
 
@@ -12,14 +12,13 @@ mod metadata;
 mod requests;
 mod security;
 
-/// A target and the inputs to begin with.
+/// A fuzz target and its seed inputs.
 pub(crate) struct Target {
     pub(crate) name: &'static str,
     pub(crate) run: fn(&[u8]),
     pub(crate) seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// Every target.
 pub(crate) const TARGETS: &[Target] = &[
     Target { name: "requests", run: requests::run, seeds: requests::seeds },
     Target { name: "messages", run: messages::run, seeds: messages::seeds },
@@ -31,9 +30,9 @@ pub(crate) const TARGETS: &[Target] = &[
     Target { name: "security", run: security::run, seeds: security::seeds },
 ];
 
-/// Does `work`, which may allocate `bytes_max` in all, freed ones included.
+/// Runs `work` and asserts that it allocates at most `bytes_max` in total, including memory that it frees again.
 fn bounded<T>(bytes_max: usize, work: impl FnOnce() -> T) -> T {
     let (result, allocated) = allocated_by(work);
-    assert!(allocated <= bytes_max, "{allocated} bytes were allocated, at most {bytes_max} may be");
+    assert!(allocated <= bytes_max, "{allocated} bytes were allocated, the limit is {bytes_max}");
     result
 }

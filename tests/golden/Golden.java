@@ -1,11 +1,11 @@
-// Prints the golden vectors: what Apache Kafka's own serializers write for every message and version.
+// Generates the golden vectors: the output of Apache Kafka's serializers for every message and version.
 //
-// usage: java -cp 'LIBS/*' Golden.java FOLDER
+// usage: java -cp 'LIBS/*' Golden.java DIR
 //
-// Every message is filled by reflection along the schema that Kafka's generated class has for the version, three times:
-// with defaults, with every field set, and with null wherever null is allowed. FOLDER gets one file per message, with
-// lines of versions, filling and bytes in hex; batches.txt, headers.txt, errors.txt and
-// metadata_frames.txt hold the rest.
+// Each message is filled by reflection from the versioned schema in Kafka's generated class, in three ways: with defaults,
+// with every field set, and with null in every nullable field. DIR receives one file per message. Each line has a version
+// range, the filling and the bytes in hex. The other vectors are in batches.txt, headers.txt, errors.txt and
+// metadata_frames.txt.
 
 import java.io.IOException;
 import java.lang.reflect.Field;
@@ -60,7 +60,7 @@ public class Golden {
 
     private static final HexFormat HEX = HexFormat.of();
 
-    /** Where the classes of a jar's schemas are. */
+    /** Maps each jar to the package of its generated classes. */
     private static final Map<String, String> PACKAGES = new TreeMap<>(Map.of(
         "kafka-clients", "org.apache.kafka.common.message.",
         "kafka-metadata", "org.apache.kafka.common.metadata.",
@@ -116,7 +116,7 @@ public class Golden {
         return names;
     }
 
-    /** The class of a schema: those of requests, responses and headers have a suffix. */
+    /** Returns the class of a schema. Classes of requests, responses and headers have the suffix Data. */
     private static Class<?> classOf(String name) throws ClassNotFoundException {
         try {
             return Class.forName(name + "Data");
@@ -125,7 +125,7 @@ public class Golden {
         }
     }
 
-    /** Lines of version range, filling and bytes; neighbouring versions with the same bytes share one. */
+    /** Returns lines of version range, filling and bytes. Adjacent versions with the same bytes share a line. */
     private static List<String> vectors(Class<?> type) throws Exception {
         Message empty = (Message) type.getConstructor().newInstance();
         List<String> lines = new ArrayList<>();
@@ -299,7 +299,7 @@ public class Golden {
         return lines;
     }
 
-    /** A record as the metadata log holds it. */
+    /** Returns a record in the format of the metadata log. */
     private static String metadataFrame(Class<?> type) throws Exception {
         ApiMessage empty = (ApiMessage) type.getConstructor().newInstance();
         short version = empty.highestSupportedVersion();

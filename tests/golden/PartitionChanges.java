@@ -1,10 +1,10 @@
-// Prints changes of partitions as Apache Kafka's PartitionChangeBuilder makes them, for random partitions and wishes.
+// Generates the records that Apache Kafka's PartitionChangeBuilder builds for random partitions and requested changes.
 //
-// usage: java -cp 'LIBS/*' PartitionChanges.java FOLDER
+// usage: java -cp 'LIBS/*' PartitionChanges.java DIR
 //
-// FOLDER gets partition_changes.txt: one case a line, fields as name=value with lists between commas, then `=>` and the
-// fields of the record, or `none`. Brokers are 1 to 5; the replica of broker N is in directory N, and who is `alive` may
-// lead. The cases come from a fixed seed.
+// Writes DIR/partition_changes.txt with one case per line: name=value fields with comma-separated lists, then `=>` and the
+// fields of the record, or `none`. Brokers are 1 to 5, and the replica of broker N is in directory N. Only brokers in `alive`
+// may become leader. The random seed is fixed.
 
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -61,17 +61,17 @@ public class PartitionChanges {
         int newRecovery = recovery;
         int lost = -1;
         switch (RANDOM.nextInt(4)) {
-            case 0: // a broker leaves, or is lost
+            case 0: // a broker shuts down cleanly or uncleanly
                 int leaver = replicas.get(RANDOM.nextInt(replicas.size()));
                 newIsr = without(isr, List.of(leaver));
                 alive = without(alive, List.of(leaver));
                 lost = RANDOM.nextBoolean() ? leaver : -1;
                 break;
-            case 1: // the leader asks
+            case 1: // the leader sends AlterPartition
                 newIsr = part(replicas, 1 + RANDOM.nextInt(replicas.size()));
                 newRecovery = RANDOM.nextInt(4) == 0 ? recovery : 0;
                 break;
-            case 2: // replicas move
+            case 2: // a reassignment
                 List<Integer> target = some(1 + RANDOM.nextInt(4));
                 newRemoving = new ArrayList<>(new TreeSet<>(without(replicas, target)));
                 newAdding = new ArrayList<>(new TreeSet<>(without(target, replicas)));

@@ -1,4 +1,4 @@
-//! Record batches that Kafka wrote, in every codec, read and written again.
+//! Decodes and rebuilds record batches that Kafka wrote, in every codec.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use milena_protocol::{LeaderEpoch, Message, Offset, ProducerEpoch, ProducerId, T
 
 use crate::vector;
 
-/// Names of the batches that hold the three records below.
+/// Names of the batches that contain the three records of `expected`.
 const OF_DATA: [&str; 7] = ["none", "gzip", "snappy", "lz4", "zstd", "idempotent", "transactional"];
 
 fn batches() -> BTreeMap<String, RecordBatch> {
     let parse = |line: Vec<String>| {
         let mut bytes = vector::hex(&line[1]);
-        let batch = RecordBatch::take(&mut bytes).expect("a batch of Kafka's");
-        assert!(bytes.is_empty(), "{} holds more than a batch", line[0]);
+        let batch = RecordBatch::take(&mut bytes).expect("a valid batch");
+        assert!(bytes.is_empty(), "{} has bytes after the batch", line[0]);
         (line[0].clone(), batch)
     };
     vector::lines("batches").into_iter().map(parse).collect()
 }
 
 fn records_of(batch: &RecordBatch) -> Vec<Record> {
-    batch.records().expect("a codec that is built in").collect::<Result<_, _>>().expect("records of Kafka's")
+    batch.records().expect("a codec that is built in").collect::<Result<_, _>>().expect("valid records")
 }
 
 fn long_value() -> String {
@@ -90,7 +90,7 @@ fn batches_are_built_as_kafka_builds_them() {
     assert_eq!(ours().producer(id, epoch, 5).transactional().build(), batches["transactional"]);
 }
 
-/// Pitfall 16: markers have Kafka's keys and values.
+/// Pitfall 16: transaction markers have the same keys and values as in Kafka.
 #[test]
 fn transaction_markers_are_built_as_kafka_builds_them() {
     for (name, kind) in [("commit", ControlRecordType::Commit), ("abort", ControlRecordType::Abort)] {
@@ -107,12 +107,12 @@ fn transaction_markers_are_built_as_kafka_builds_them() {
 
 #[test]
 fn a_leader_change_reads_as_kafka_wrote_it() {
-    // Kafka writes the schema's version 0 whatever the record's own version field says.
+    // Kafka encodes with schema version 0, regardless of the record's version field.
     let batch = &batches()["leader_change"];
     let records = records_of(batch);
     assert_eq!(control_record_type(&records[0]), Some(ControlRecordType::LeaderChange));
     let value = records[0].value.clone().expect("a value");
-    let change = LeaderChangeMessage::from_bytes(value.clone(), 0).expect("a message of Kafka's");
+    let change = LeaderChangeMessage::from_bytes(value.clone(), 0).expect("a valid message");
     assert_eq!((change.version, change.leader_id, change.voters.len()), (1, 1, 1));
     let ours = BatchBuilder::control(ControlRecordType::LeaderChange, Timestamp(1000), &change.to_bytes(0));
     assert_eq!(&ours.base_offset(Offset(40)).leader_epoch(LeaderEpoch(7)).build(), batch);

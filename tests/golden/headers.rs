@@ -1,4 +1,4 @@
-//! Each API at each version has the headers that Kafka gives it.
+//! The request and response headers of every API version match Kafka's.
 
 use bytes::Bytes;
 use milena_protocol::catalogue::Kind;
@@ -30,7 +30,7 @@ fn request_headers_are_read_as_kafka_writes_them() {
     for Header { key, version, request, .. } in headers() {
         let body = [0xab, 0xcd];
         let frame =
-            frames::parse_request([&request[..], &body].concat().into()).expect("a header of Kafka's");
+            frames::parse_request([&request[..], &body].concat().into()).expect("a valid header");
         let expected = RequestFrame {
             key,
             version,
@@ -63,10 +63,10 @@ fn headers_are_written_as_kafka_writes_them() {
 #[test]
 fn whole_responses_begin_with_kafkas_header() {
     for Header { key, version, request, response } in headers().into_iter().filter(|header| header.key < 4) {
-        let frame = frames::parse_request(request).expect("a header of Kafka's");
-        let whole = answer(&frame).into_bytes().expect("no file in it");
+        let frame = frames::parse_request(request).expect("a valid header");
+        let whole = answer(&frame).into_bytes().expect("the response is in memory");
         assert_eq!(whole[4..4 + response.len()], response, "{key} {version}");
-        assert_eq!(whole[..4], u32::try_from(whole.len() - 4).expect("small").to_be_bytes());
+        assert_eq!(whole[..4], u32::try_from(whole.len() - 4).expect("the size fits in u32").to_be_bytes());
     }
 }
 
@@ -90,10 +90,10 @@ fn requests_and_responses_become_flexible_together() {
     for (key, pair) in by_key {
         assert!(pair.len() == 2 && pair[0] == pair[1], "key {key}: {pair:?}");
     }
-    let kafkas: Vec<_> = headers().iter().map(|header| (header.key, header.version)).collect();
+    let kafka_values: Vec<_> = headers().iter().map(|header| (header.key, header.version)).collect();
     let ours = CATALOGUE.iter().filter_map(|entry| match entry.kind {
         Kind::Request(key) => Some(entry.versions.clone().map(move |version| (key, version))),
         _ => None,
     });
-    assert_eq!(ours.flatten().collect::<Vec<_>>(), kafkas);
+    assert_eq!(ours.flatten().collect::<Vec<_>>(), kafka_values);
 }

@@ -1,4 +1,4 @@
-//! Bytes that nobody should send: each is read or refused, without a panic and within bounded memory.
+//! Malformed input: the decoder must accept or reject it without a panic and with bounded memory.
 
 use bytes::Bytes;
 use milena_protocol::messages::CATALOGUE;
@@ -13,10 +13,10 @@ use crate::vector::{ALL, Vector};
 const MUTATIONS: u32 = 20_000;
 /// Random inputs per version of each message.
 const RANDOM_INPUTS: usize = 30;
-/// What a decoder may allocate however small the input is: its free allowance, and what writing again takes.
+/// The part of the allocation limit that does not depend on the input size: the decoder's allowance plus re-encoding.
 const ALLOCATED_BYTES_FREE: usize = 2 * 1024 * 1024;
 
-/// The largest lengths there are: 16 bits, 32 bits, and as varints of 31 and 32 bits.
+/// Extreme length values: 16-bit, 32-bit, and varints of 31 and 32 bits.
 const LENGTHS: [&[u8]; 5] = [
     &[0x7f, 0xff],
     &[0x7f, 0xff, 0xff, 0xff],
@@ -25,7 +25,7 @@ const LENGTHS: [&[u8]; 5] = [
     &[0xff, 0xff, 0xff, 0xff, 0x0f],
 ];
 
-/// Reads `bytes` as the message; what can be read must be writable and read the same again.
+/// Decodes `bytes` as the vector's message. If that succeeds, the message must survive another round trip unchanged.
 fn feed(vector: &Vector, version: i16, bytes: Bytes) {
     let entry = vector.entry;
     let limit = ALLOCATED_BYTES_FREE + 2 * DECODED_BYTES_PER_BYTE_MAX * bytes.len();
@@ -87,7 +87,7 @@ fn random_bytes_are_read_or_refused() {
         for version in entry.versions.clone() {
             for _ in 0..RANDOM_INPUTS {
                 let length = random() as usize % 200;
-                // Small numbers make lengths that fit, so that reading gets beyond the first of them.
+                // Small bytes form valid lengths, so that decoding gets past the first length field.
                 let small = random() % 2 == 0;
                 let bytes: Bytes =
                     (0..length).map(|_| random() as u8 & if small { 0x07 } else { 0xff }).collect();
@@ -183,7 +183,7 @@ proptest! {
         let bytes = mutated(&crate::vector::hex(&which.get(&lines)[1]), &mutations);
         for batch in records::batches(bytes).map_while(Result::ok) {
             let whole = batch.check_crc().is_ok();
-            // What the CRC does not catch, as when a sender computed it over nonsense, must be refused too.
+            // Decode regardless of the CRC: a sender can compute a valid CRC over garbage, so decoding must not rely on it.
             let read = batch.records().map(|records| records.collect::<Result<Vec<_>, _>>());
             prop_assert!(!whole || matches!(read, Ok(Ok(_))));
         }

@@ -1,7 +1,7 @@
-//! The codec against bytes that Apache Kafka's own serializers wrote (`Golden.java`, committed under `vectors/`), and
-//! against bytes that nobody should send: cut, with hostile lengths, mutated, random.
+//! Tests the codec with bytes from Apache Kafka's serializers (`Golden.java`, committed under `vectors/`), and with
+//! malformed input: truncated, with hostile lengths, mutated or random.
 //!
-//! `make golden` prints the vectors and the message declarations again.
+//! `make golden` regenerates the vectors and the message declarations.
 
 mod batches;
 mod headers;

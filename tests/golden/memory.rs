@@ -1,4 +1,4 @@
-//! The memory that decoding takes, measured by an allocator that adds up what the current thread asks for.
+//! Measures the memory use of decoding with an allocator that sums the allocations of the current thread.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -9,17 +9,17 @@ thread_local! {
 
 struct Counting;
 
-#[allow(unsafe_code, reason = "an allocator cannot be written without; it passes every call on unchanged")]
-// SAFETY: every call is passed on to the system's allocator; the counter needs neither allocation nor drop.
+#[allow(unsafe_code, reason = "an allocator needs unsafe code; this one forwards every call unchanged")]
+// SAFETY: every call is forwarded to the system allocator, and the counter needs neither allocation nor drop.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.set(ALLOCATED.get().saturating_add(layout.size()));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the contract of `dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -27,7 +27,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// What `work` yields, and the bytes that were allocated on the way, freed ones included.
+/// Returns the result of `work` and the total bytes that it allocated, including memory that it freed again.
 pub(crate) fn allocated_by<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = ALLOCATED.get();
     let result = work();

@@ -1,4 +1,4 @@
-//! Every message, in every version, reads what Kafka wrote and writes the same.
+//! Every version of every message decodes Kafka's bytes and encodes them identically.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +8,7 @@ use milena_protocol::{ErrorCode, MetadataRecord};
 
 use crate::vector::{self, ALL, Filling, Vector};
 
-/// Files that hold something else than one message.
+/// Vector files that do not belong to a single message.
 const NOT_MESSAGES: [&str; 5] = ["batches", "errors", "headers", "metadata_frames", "partition_changes"];
 
 #[test]
@@ -60,15 +60,15 @@ fn every_message_of_kafka_is_declared() {
     let files = fs::read_dir(vector::folder()).expect("list the vectors");
     let names = files.map(|file| file.expect("list the vectors").path());
     let names = names.map(|path| path.file_stem().expect("a name").to_string_lossy().into_owned());
-    let kafkas: BTreeSet<_> = names.filter(|name| !NOT_MESSAGES.contains(&name.as_str())).collect();
-    assert_eq!(declared, kafkas);
+    let kafka_values: BTreeSet<_> = names.filter(|name| !NOT_MESSAGES.contains(&name.as_str())).collect();
+    assert_eq!(declared, kafka_values);
 }
 
 #[test]
 fn records_of_the_metadata_log_have_kafkas_frame() {
     for line in vector::lines("metadata_frames") {
         let bytes = vector::hex(&line[1]);
-        let record = MetadataRecord::from_bytes(bytes.clone()).expect("a record of Kafka's");
+        let record = MetadataRecord::from_bytes(bytes.clone()).expect("a valid record");
         assert_eq!(record.name(), line[0]);
         assert_eq!(record.to_bytes(), bytes, "{}", line[0]);
     }
@@ -77,10 +77,10 @@ fn records_of_the_metadata_log_have_kafkas_frame() {
 #[test]
 fn error_codes_are_kafkas() {
     let ours = ErrorCode::ALL.iter().map(|code| (code.code(), code.name().to_owned(), code.retriable()));
-    let kafkas = vector::lines("errors").into_iter().map(|line| {
+    let kafka_values = vector::lines("errors").into_iter().map(|line| {
         (line[0].parse().expect("a code"), line[1].clone(), line[2].parse().expect("true or false"))
     });
-    assert!(ours.eq(kafkas));
+    assert!(ours.eq(kafka_values));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_message_cut_anywhere_is_an_error() {
             versions.clone().flat_map(|version| (0..bytes.len()).map(move |l| (version, l)))
         {
             let read = (entry.recode)(bytes.slice(..length), version);
-            assert!(read.is_err(), "{} {version} cut to {length} of {} bytes", entry.name, bytes.len());
+            assert!(read.is_err(), "{} {version} truncated to {length} of {} bytes", entry.name, bytes.len());
         }
     }
 }

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Prints the Rust declarations of Kafka's messages from the schemas in Kafka's jars.
+"""Generates the Rust declarations of Kafka's messages from the schemas in Kafka's jars.
 
 usage: print_messages.py LIBS [--check]
 
-LIBS is the folder of the jars (tests/kafka/pom.xml). The declarations land in broker/protocol/src/messages and
-messages.rs; with --check they are compared with what is there instead. The schemas are JSON with // comments, one per message.
+LIBS is the directory of the jars (tests/kafka/pom.xml). The output goes to broker/protocol/src/messages and messages.rs.
+With --check it is compared with the existing files instead. The schemas are JSON with // comments, one per message.
 """
 
 import json
@@ -20,14 +20,14 @@ ROOT = Path(__file__).resolve().parents[2]
 SOURCE = ROOT / "broker/protocol/src"
 VERSION_MAX = 32767
 
-# Folder of messages -> jar, and what the folder's file says.
+# Message directory -> its jar and the doc comment of its module.
 FOLDERS = {
     "metadata_records": ("kafka-metadata", "The records of the metadata log (KIP-631)."),
     "group_records": ("kafka-group-coordinator", "The records of `__consumer_offsets`, keys and values."),
     "transaction_records": ("kafka-transaction-coordinator", "The records of `__transaction_state`, keys and values."),
     "share_records": ("kafka-share-coordinator", "The records of `__share_group_state`, keys and values."),
 }
-# Messages of kafka-clients that are neither request nor response, by folder.
+# Messages of kafka-clients that are neither requests nor responses, by directory.
 OF_CLIENTS = {
     "header": (None, ["RequestHeader", "ResponseHeader"]),
     "control_records": ("The records of control batches and of snapshots' ends.", [
@@ -58,7 +58,7 @@ def without_comment(line):
 
 
 def schemas(libs):
-    """Every schema by jar and name."""
+    """Returns every schema, keyed by jar and name."""
     found = {}
     for jar in sorted(libs.glob("kafka-*.jar")):
         stem = re.sub(r"-[0-9.]+$", "", jar.stem)
@@ -72,7 +72,7 @@ def schemas(libs):
 
 
 def versions(text):
-    """A range as a pair, None for an empty one."""
+    """Parses a version range into a pair. Returns None for an empty range."""
     if text in (None, "none"):
         return None
     if text.endswith("+"):
@@ -89,7 +89,7 @@ def meet(a, b):
 
 
 def spell(range_, whole):
-    """A range for an attribute, seen from the versions that there are; None where it covers them."""
+    """Formats a version range for an attribute, relative to the range `whole`. Returns None if it covers `whole`."""
     first, last = range_
     if first <= whole[0] and last >= whole[1]:
         return None
@@ -184,7 +184,7 @@ class Message:
         return self.name_of(element)
 
     def default(self, field, nullable):
-        """The default, None where Rust's is the same."""
+        """Returns the field's default, or None if it equals Rust's default."""
         default = field.get("default")
         if field["type"] == "records" and nullable:
             return "null"
@@ -199,7 +199,7 @@ class Message:
 
 
 def file_of(title, messages):
-    """One Rust file of (schema, response name or None)."""
+    """Returns the Rust file for `messages`, a list of (schema, response name or None)."""
     taken = clashes([schema for schema, _ in messages])
     bodies, uses = [], set()
     for schema, response in messages:
@@ -232,7 +232,7 @@ def clashes(all_schemas):
 
 
 def folder(title, files):
-    """The Rust file of a folder: its modules and what they re-export. `files` is module -> (doc, names)."""
+    """Returns the Rust module file of a directory, with its submodules and re-exports. `files` maps module -> names."""
     modules = "".join(f"pub mod {module};\n" for module in sorted(files))
     exports = "".join(f"pub use {module}::{{{', '.join(names)}}};\n" for module, names in sorted(files.items()))
     if "topic_record" in files:
@@ -272,7 +272,7 @@ def print_all(found, target):
 
 
 def root(apis, tables):
-    """src/messages.rs."""
+    """Returns the content of src/messages.rs."""
     modules = sorted([*apis, *tables, "header"])
     exports = {module: names for module, (_, names) in apis.items()} | {"header": OF_CLIENTS["header"][1]}
     requests = "".join(f"        {names[0]} {names[1]},\n" for _, names in sorted(apis.values()))

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Prints the message declarations and the golden vectors again from the jars of Apache Kafka.
+# Regenerates the message declarations and the golden vectors from the jars of Apache Kafka.
 #
-# usage: tests/golden/regenerate.sh [--check]     with --check: compares with what is committed, and changes nothing
+# usage: tests/golden/regenerate.sh [--check]     --check only compares with the committed files
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 libs=${XDG_CACHE_HOME:-$HOME/.cache}/milena/kafka/libs

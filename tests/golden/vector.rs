@@ -9,7 +9,7 @@ use bytes::Bytes;
 use milena_protocol::catalogue::Entry;
 use milena_protocol::messages::CATALOGUE;
 
-/// What `Golden.java` put into the fields.
+/// How `Golden.java` filled the fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Filling {
     Default,
@@ -17,7 +17,7 @@ pub(crate) enum Filling {
     Null,
 }
 
-/// Bytes of one message that are the same in a range of versions.
+/// An encoding of one message that is identical across a range of versions.
 #[derive(Debug, Clone)]
 pub(crate) struct Vector {
     pub(crate) entry: &'static Entry,
@@ -29,7 +29,7 @@ pub(crate) struct Vector {
 /// The vectors of every message.
 pub(crate) static ALL: LazyLock<Vec<Vector>> = LazyLock::new(|| CATALOGUE.iter().flat_map(of).collect());
 
-/// The vectors of one message.
+/// Returns the vectors of one message.
 pub(crate) fn of(entry: &'static Entry) -> Vec<Vector> {
     let parse = |line: Vec<String>| {
         let (first, last) = line[0].split_once('-').expect("a range of versions");
@@ -48,12 +48,12 @@ pub(crate) fn of(entry: &'static Entry) -> Vec<Vector> {
 pub(crate) fn folder() -> PathBuf {
     let above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     above
-        .map(|folder| folder.join("golden/vectors"))
-        .find(|folder| folder.is_dir())
-        .expect("the vectors are there")
+        .map(|dir| dir.join("golden/vectors"))
+        .find(|dir| dir.is_dir())
+        .expect("the vectors directory exists")
 }
 
-/// The words of each line of a file, comments left out.
+/// Returns the words of each line of a vector file, skipping comments.
 pub(crate) fn lines(name: &str) -> Vec<Vec<String>> {
     let path = folder().join(format!("{name}.txt"));
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()));

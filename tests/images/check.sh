@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Unpacks the image for compose files and starts it in the ways of other programs.
-# Usage: check.sh BINARY [name of a way...]
+# Unpacks the image for compose files and starts it the way Testcontainers and Quarkus do.
+# Usage: check.sh BINARY [name of a case in starters.sh...]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 

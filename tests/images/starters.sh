@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What Testcontainers' modules and Quarkus do in a container, done in the unpacked image: each starts a shell that waits for a
-# script, the script starts the broker, and the module waits for a text. Then a topic is made and a record goes through it.
-# There is no container engine in this: root folder, user, variables and network are set up here.
+# Reproduces in the unpacked image how the Testcontainers modules and Quarkus start a broker: a shell waits for a script, the
+# script starts the broker, and the module waits for a log line. Then a topic is created and a record is produced and consumed.
+# No container engine is used: this script sets up the root directory, user, variables and network.
 # Usage: starters.sh ROOT [name...]
 set -euo pipefail
 
@@ -17,7 +17,7 @@ kraft=("CLUSTER_ID=$cluster_id" KAFKA_NODE_ID=1 KAFKA_PROCESS_ROLES=broker,contr
   KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:9094)
 advertise='export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092,BROKER://127.0.0.1:9093'
 
-# The part that runs in namespaces of its own, where every port is free.
+# Runs in separate namespaces, where every port is free.
 inside() {
   local ready=$1 script=$2 at=$3
   shift 3
@@ -45,7 +45,7 @@ inside() {
   in_image nc -z localhost 9092
 }
 
-# Usage: starts NAME COMMAND PLACE READY SCRIPT VARIABLE...
+# Usage: starts NAME COMMAND SCRIPT_PATH READY_LINE SCRIPT VARIABLE...
 starts() {
   local name=$1 ready=$4 script=$5 at=$3
   command=$2

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Writes Java's archive of shared classes for the jars that install.sh fetched, once per version of the jars and of Java.
-# The tests start hundreds of Kafka's tools and servers, and the archive halves the processor time of each start.
+# Writes a Java class data sharing (CDS) archive for the jars from install.sh, once per version of the jars and of Java.
+# The tests start hundreds of Kafka tools and servers, and the archive halves the CPU time of each start.
 set -euo pipefail
 cd "${XDG_CACHE_HOME:-$HOME/.cache}/milena/kafka"
 versions=$(cat pom.xml; java -version 2>&1)
 if [[ -f classes.stamp && $(< classes.stamp) == "$versions" ]]; then
   exit 0
 fi
-echo "kafka: writing the archive of classes"
+echo "kafka: writing the class data archive"
 java_home=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')
 {
   cat "$java_home/lib/classlist"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fetches the jars of Apache Kafka by Maven coordinates (pom.xml) into the cache, once per version of the pom.
-# Usage: install.sh [kafka|ecosystem]: the tools and the broker, or the programs that run beside one
+# Usage: install.sh [kafka|ecosystem]. kafka is the broker and its tools; ecosystem is the programs that use a broker.
 set -euo pipefail
 name=${1:-kafka}
 here=$(cd "$(dirname "$0")/../$name" && pwd)

@@ -1,4 +1,4 @@
-//! A producer and a group that work all the time, until they are stopped.
+//! A producer and a consumer group that run until they are stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,6 @@ use tokio::task::JoinHandle;
 const TOPIC: &str = "read";
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// See the file.
 pub(crate) struct Load {
     runtime: Runtime,
     admin: Arc<Admin>,
@@ -46,13 +45,13 @@ impl Load {
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let bootstrap = bootstrap.split(',').map(ToOwned::to_owned);
         let admin = Arc::new(Admin::new(bootstrap, Options::default()));
-        let stops = Arc::new(AtomicBool::new(false));
+        let stopping = Arc::new(AtomicBool::new(false));
         let tasks = vec![
-            runtime.spawn(write(admin.clone(), stops.clone())),
-            runtime.spawn(read(admin.clone(), stops.clone())),
-            runtime.spawn(ask_in_vain(admin.clone(), stops.clone())),
+            runtime.spawn(write(admin.clone(), stopping.clone())),
+            runtime.spawn(read(admin.clone(), stopping.clone())),
+            runtime.spawn(ask_in_vain(admin.clone(), stopping.clone())),
         ];
-        Self { runtime, admin, stops, tasks }
+        Self { runtime, admin, stops: stopping, tasks }
     }
 
     pub(crate) fn stop(&mut self) {
@@ -72,14 +71,14 @@ impl Load {
         });
     }
 
-    /// The group reads until it has committed everything, and leaves.
+    /// Consumes until the group has committed all records, then leaves the group.
     pub(crate) fn read_all(&self) {
         self.runtime.block_on(async {
             let mut member = member(&self.admin);
             let end = tokio::time::Instant::now() + PATIENCE;
             while !self.is_read().await {
                 member.poll(Duration::from_millis(100)).await.unwrap();
-                assert!(tokio::time::Instant::now() < end, "the group does not come to an end");
+                assert!(tokio::time::Instant::now() < end, "the group did not reach the log end");
             }
             member.close().await.unwrap();
         });
@@ -96,28 +95,28 @@ impl Load {
     }
 }
 
-async fn write(admin: Arc<Admin>, stops: Arc<AtomicBool>) {
+async fn write(admin: Arc<Admin>, stopping: Arc<AtomicBool>) {
     let producer = Producer::new(admin, ProducerOptions::default());
-    for value in (0..).take_while(|_| !stops.load(Ordering::Relaxed)) {
+    for value in (0..).take_while(|_| !stopping.load(Ordering::Relaxed)) {
         producer.send(record(TOPIC, value)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     producer.flush().await;
 }
 
-async fn read(admin: Arc<Admin>, stops: Arc<AtomicBool>) {
+async fn read(admin: Arc<Admin>, stopping: Arc<AtomicBool>) {
     let mut member = member(&admin);
-    while !stops.load(Ordering::Relaxed) {
+    while !stopping.load(Ordering::Relaxed) {
         member.poll(Duration::from_millis(100)).await.unwrap();
     }
     member.close().await.unwrap();
 }
 
-/// Asks for what the broker refuses.
-async fn ask_in_vain(admin: Arc<Admin>, stops: Arc<AtomicBool>) {
-    while !stops.load(Ordering::Relaxed) {
-        let refused: Result<_, ClientError> = admin.describe_topics(&["not there".to_owned()]).await;
-        assert!(refused.unwrap()["not there"].is_err());
+/// Sends requests that the broker rejects.
+async fn ask_in_vain(admin: Arc<Admin>, stopping: Arc<AtomicBool>) {
+    while !stopping.load(Ordering::Relaxed) {
+        let rejected: Result<_, ClientError> = admin.describe_topics(&["not there".to_owned()]).await;
+        assert!(rejected.unwrap()["not there"].is_err());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }

@@ -1,6 +1,6 @@
-//! Alerts, dashboards and the lag of groups, as Debian's Prometheus sees them.
+//! Tests the alerts, dashboards and consumer lag metrics with Debian's Prometheus.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,7 +30,7 @@ fn installed(name: &str) -> Command {
     Command::new(paths::cache().join("prometheus").join(name))
 }
 
-/// Names in the lines that begin with `key`.
+/// Returns the rest of each line that starts with `key`.
 fn names(file: &Path, key: &str) -> BTreeSet<String> {
     let text = fs::read_to_string(file).unwrap();
     text.lines().filter_map(|line| line.trim().strip_prefix(key)).map(|name| name.trim().to_owned()).collect()
@@ -46,7 +46,7 @@ fn every_alert_fires_when_it_should_and_not_before() {
     assert_eq!(
         names(&table, "- name:"),
         names(&chart("alerts.yaml"), "- alert:"),
-        "tested, and in the chart"
+        "the tested alerts are those in the chart"
     );
     let output = installed("promtool").args(["test", "rules"]).arg(table).output().unwrap();
     assert!(output.status.success(), "{}", printed(&output));
@@ -61,7 +61,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(cluster: &TestCluster) -> Self {
-        let folder = TempDir::with_prefix("milena-prometheus-").unwrap();
+        let dir = TempDir::with_prefix("milena-prometheus-").unwrap();
         let targets: Vec<String> = cluster.nodes().iter().map(|node| node.http().unwrap()).collect();
         let job = |name: &str, path: &str| {
             serde_json::json!({
@@ -72,17 +72,17 @@ impl Prometheus {
         let jobs = [job("milena", "/metrics"), job("exporter", "/metrics/kafka-exporter")];
         let config = serde_json::json!({ "scrape_configs": jobs });
         // JSON is YAML.
-        fs::write(folder.path().join("prometheus.yml"), config.to_string()).unwrap();
+        fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
         let address = format!("127.0.0.1:{}", milena_tests::ports::free_port().unwrap());
         let mut command = installed("prometheus");
-        command.current_dir(folder.path()).args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
+        command.current_dir(dir.path()).args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
         command.arg(format!("--web.listen-address={address}"));
         let mut process = Process::start(command).unwrap();
         process.line_with("Server is ready", PATIENCE);
-        Self { address, _process: process, _folder: folder }
+        Self { address, _process: process, _folder: dir }
     }
 
-    /// The series that a query returns, a line each.
+    /// Returns the series that match `query`, one per line.
     fn query(&self, query: &str) -> Vec<String> {
         let url = format!("http://{}", self.address);
         let output = installed("promtool").args(["query", "instant", &url, query]).output().unwrap();
@@ -91,7 +91,7 @@ impl Prometheus {
         text.lines().filter(|line| !line.is_empty()).map(ToOwned::to_owned).collect()
     }
 
-    /// The only value that a query returns.
+    /// Returns the value of a query that yields a single series.
     fn value(&self, query: &str) -> Option<f64> {
         let series = self.query(query);
         let value = series.first()?.split("=> ").nth(1)?;
@@ -99,7 +99,7 @@ impl Prometheus {
     }
 }
 
-/// Title and query of every panel, for every cluster, topic and group.
+/// Returns the title and query of every panel, with variables that match every cluster, topic and group.
 fn panels() -> Vec<(String, String)> {
     let mut panels = Vec::new();
     for file in fs::read_dir(chart("dashboards")).unwrap() {
@@ -118,7 +118,7 @@ fn panels() -> Vec<(String, String)> {
     panels
 }
 
-/// What dashboard 7589 asks, and alerts that were made for kafka_exporter.
+/// Queries of dashboard 7589 and of alerts that were written for kafka_exporter.
 const OF_EXPORTER: [&str; 9] = [
     "sum(kafka_brokers) == 3",
     "count(kafka_broker_info) == 3",
@@ -148,7 +148,7 @@ fn every_panel_shows_a_living_cluster_and_the_lag_is_right() {
     let alerts: Value = serde_saphyr::from_str(&fs::read_to_string(chart("alerts.yaml")).unwrap()).unwrap();
     for rule in alerts["groups"][0]["rules"].as_array().unwrap() {
         let (name, query) = (rule["alert"].as_str().unwrap(), rule["expr"].as_str().unwrap());
-        eventually(&format!("{name} is quiet"), PATIENCE, || {
+        eventually(&format!("{name} does not fire"), PATIENCE, || {
             prometheus.query(query).is_empty().then_some(())
         });
     }

@@ -1,15 +1,15 @@
-//! Short hands for the API server: kinds by name, and waiting for what shall become true.
+//! Helpers for the API server: looking up a resource by kind, and waiting for a condition.
 
 use std::time::Duration;
 
 use kube::api::ApiResource;
 use kube::core::GroupVersionKind;
 
-/// How long something may take on a busy machine.
+/// Timeout for a condition, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(50);
 
-/// The resource of a kind that the tests speak of.
+/// Returns the API resource of a kind that the tests use.
 pub(crate) fn resource(kind: &str) -> ApiResource {
     let (group, version, plural) = match kind {
         "KafkaCluster" => ("kafka.milena.dev", "v1alpha1", "kafkaclusters"),
@@ -39,15 +39,15 @@ pub(crate) fn resource(kind: &str) -> ApiResource {
         "ConfigMap" => ("", "v1", "configmaps"),
         "ServiceAccount" => ("", "v1", "serviceaccounts"),
         "PersistentVolumeClaim" => ("", "v1", "persistentvolumeclaims"),
-        other => panic!("which kind is {other}?"),
+        other => panic!("unknown kind {other}"),
     };
     ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural)
 }
 
-/// Looks until `probe` yields something.
+/// Polls `probe` until it returns a value.
 ///
 /// # Panics
-/// If it does not in time; the message names `what`.
+/// Panics on timeout, with `what` in the message.
 pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, probe: impl Fn() -> F) -> T {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {

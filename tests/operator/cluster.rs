@@ -1,4 +1,4 @@
-//! Clusters: the objects that they become, and what is refused.
+//! Tests the objects that the operator creates for a cluster, and the specs that it rejects.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use crate::api::until;
 use crate::fixture::Stage;
 
-/// The smallest cluster for brokers that speak plain text, as those of tests do.
+/// Returns the smallest cluster. It uses plaintext, like the brokers in these tests.
 pub(crate) fn small() -> Value {
     json!({"spec": {"brokers": 1, "nodeTls": false, "storage": {"size": "1Gi"}}})
 }
 
-/// The smallest cluster with something more in its spec.
+/// Returns the smallest cluster with one additional field in its spec.
 pub(crate) fn with(field: &str, value: Value) -> Value {
     let mut cluster = small();
     cluster["spec"][field] = value;
@@ -20,10 +20,10 @@ pub(crate) fn with(field: &str, value: Value) -> Value {
 
 #[tokio::test]
 async fn a_cluster_becomes_its_objects() -> Result<()> {
-    let stage = Stage::new("objects").await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    let set = stage.await_object("StatefulSet", "demo-broker").await;
+    let fixture = Stage::new("objects").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let set = fixture.await_object("StatefulSet", "demo-broker").await;
     let owner = &set.metadata.owner_references.as_ref().expect("an owner")[0];
     assert_eq!(
         (owner.kind.as_str(), owner.name.as_str(), owner.controller),
@@ -45,15 +45,15 @@ async fn a_cluster_becomes_its_objects() -> Result<()> {
         ("NetworkPolicy", "demo-broker"),
         ("PodDisruptionBudget", "demo-broker"),
     ] {
-        stage.await_object(kind, name).await;
+        fixture.await_object(kind, name).await;
     }
-    stage.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
-    stage.pretend_ready("demo-broker-0").await?;
-    let cluster = stage.await_ready("KafkaCluster", "demo").await;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
+    fixture.pretend_ready("demo-broker-0").await?;
+    let cluster = fixture.await_ready("KafkaCluster", "demo").await;
     let status = &cluster.data["status"];
     assert_eq!(
         status["listeners"][0]["bootstrapServers"],
-        format!("demo-bootstrap.{}.svc:9092", stage.namespace)
+        format!("demo-bootstrap.{}.svc:9092", fixture.namespace)
     );
     assert_eq!(status["clusterId"].as_str().map(str::len), Some(22));
     let selector = "app.kubernetes.io/component=broker,kafka.milena.dev/cluster=demo";
@@ -64,24 +64,24 @@ async fn a_cluster_becomes_its_objects() -> Result<()> {
 
 #[tokio::test]
 async fn what_others_change_or_delete_is_put_back() -> Result<()> {
-    let stage = Stage::new("repair").await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    let config = stage.await_object("ConfigMap", "demo-broker").await;
-    stage.await_object("StatefulSet", "demo-broker").await;
-    let wanted = config.data["data"].clone();
-    stage.merge("ConfigMap", "demo-broker", json!({"data": {"server.properties": "node.id=7"}})).await?;
-    until("the file is put back", || async {
-        (stage.get("ConfigMap", "demo-broker").await?.data["data"] == wanted).then_some(())
+    let fixture = Stage::new("repair").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let config = fixture.await_object("ConfigMap", "demo-broker").await;
+    fixture.await_object("StatefulSet", "demo-broker").await;
+    let expected = config.data["data"].clone();
+    fixture.merge("ConfigMap", "demo-broker", json!({"data": {"server.properties": "node.id=7"}})).await?;
+    until("the file is restored", || async {
+        (fixture.get("ConfigMap", "demo-broker").await?.data["data"] == expected).then_some(())
     })
     .await;
     for (kind, name) in
         [("Service", "demo-bootstrap"), ("NetworkPolicy", "demo-broker"), ("StatefulSet", "demo-broker")]
     {
-        let before = stage.await_object(kind, name).await.metadata.uid;
-        stage.delete(kind, name).await?;
-        until(&format!("{kind} {name} is made again"), || async {
-            (stage.get(kind, name).await?.metadata.uid != before).then_some(())
+        let before = fixture.await_object(kind, name).await.metadata.uid;
+        fixture.delete(kind, name).await?;
+        until(&format!("{kind} {name} is recreated"), || async {
+            (fixture.get(kind, name).await?.metadata.uid != before).then_some(())
         })
         .await;
     }
@@ -90,17 +90,17 @@ async fn what_others_change_or_delete_is_put_back() -> Result<()> {
 
 #[tokio::test]
 async fn a_changed_spec_reaches_the_objects() -> Result<()> {
-    let stage = Stage::new("changes").await?;
-    let _operator = stage.operator(None)?;
-    stage
+    let fixture = Stage::new("changes").await?;
+    let _operator = fixture.operator(None)?;
+    fixture
         .apply(
             "KafkaCluster",
             "demo",
             with("config", json!({"log.retention.hours": 24, "auto.create.topics.enable": false})),
         )
         .await?;
-    let set = stage.await_object("StatefulSet", "demo-broker").await;
-    let file = stage.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
+    let set = fixture.await_object("StatefulSet", "demo-broker").await;
+    let file = fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
     let file = file.as_str().expect("a file");
     assert!(
         file.contains("log.retention.hours=24\n") && file.contains("auto.create.topics.enable=false\n"),
@@ -109,34 +109,34 @@ async fn a_changed_spec_reaches_the_objects() -> Result<()> {
     let listeners = json!([{"name": "plain", "port": 9092}, {"name": "second", "port": 9094}]);
     let mut changed = with("listeners", listeners);
     changed["spec"]["podTemplate"] = json!({"nodeSelector": {"disk": "fast"}, "annotations": {"team": "a"}});
-    stage.apply("KafkaCluster", "demo", changed).await?;
+    fixture.apply("KafkaCluster", "demo", changed).await?;
     until("the pods get the selector", || async {
-        let set = stage.get("StatefulSet", "demo-broker").await?;
+        let set = fixture.get("StatefulSet", "demo-broker").await?;
         (set.data["spec"]["template"]["spec"]["nodeSelector"]["disk"] == "fast").then_some(())
     })
     .await;
-    let after = stage.await_object("StatefulSet", "demo-broker").await;
+    let after = fixture.await_object("StatefulSet", "demo-broker").await;
     assert_eq!(after.metadata.uid, set.metadata.uid);
-    let bootstrap = stage.await_object("Service", "demo-bootstrap").await;
+    let bootstrap = fixture.await_object("Service", "demo-bootstrap").await;
     assert_eq!(bootstrap.data["spec"]["ports"].as_array().map(Vec::len), Some(2));
 
-    // What leaves the spec leaves the objects.
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    // Fields that are removed from the spec are removed from the objects.
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     until("the selector is gone", || async {
-        let set = stage.get("StatefulSet", "demo-broker").await?;
+        let set = fixture.get("StatefulSet", "demo-broker").await?;
         set.data["spec"]["template"]["spec"]["nodeSelector"].is_null().then_some(())
     })
     .await;
-    let file = stage.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
+    let file = fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
     assert!(!file.as_str().expect("a file").contains("log.retention.hours"));
     Ok(())
 }
 
 #[tokio::test]
 async fn bad_manifests_are_refused_at_admission() -> Result<()> {
-    let stage = Stage::new("admission").await?;
+    let fixture = Stage::new("admission").await?;
     let listener = |name: &str, port: i32| json!([{"name": name, "port": port}]);
-    let outer = |mut more: Value| {
+    let external = |mut more: Value| {
         more["name"] = json!("outer");
         more["port"] = json!(9094);
         json!([more])
@@ -158,17 +158,17 @@ async fn bad_manifests_are_refused_at_admission() -> Result<()> {
         ),
         (
             "demo",
-            with("listeners", outer(json!({"service": {"host": "b-{id}"}}))),
+            with("listeners", external(json!({"service": {"host": "b-{id}"}}))),
             "service belongs to listeners that clients outside reach",
         ),
         (
             "demo",
-            with("listeners", outer(json!({"type": "LoadBalancer", "service": {"host": "example.org"}}))),
+            with("listeners", external(json!({"type": "LoadBalancer", "service": {"host": "example.org"}}))),
             "service.host contains {id}",
         ),
         (
             "demo",
-            with("listeners", outer(json!({"type": "NodePort", "service": {"host": "{id}-{id}"}}))),
+            with("listeners", external(json!({"type": "NodePort", "service": {"host": "{id}-{id}"}}))),
             "may contain {id} once",
         ),
         ("demo", with("brocker", json!(1)), "brocker"),
@@ -176,9 +176,9 @@ async fn bad_manifests_are_refused_at_admission() -> Result<()> {
         ("1st", small(), "becomes part of Service names"),
         ("a-name-that-is-longer-than-a-service-could-bear", small(), "becomes part of Service names"),
     ];
-    for (name, manifest, told) in clusters {
-        let refusal = stage.apply("KafkaCluster", name, manifest.clone()).await.expect_err(told).to_string();
-        assert!(refusal.contains(told), "{manifest}: {refusal}");
+    for (name, manifest, expected) in clusters {
+        let error = fixture.apply("KafkaCluster", name, manifest.clone()).await.expect_err(expected).to_string();
+        assert!(error.contains(expected), "{manifest}: {error}");
     }
     let topic = |field: &str, value: Value| {
         let mut topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
@@ -197,133 +197,133 @@ async fn bad_manifests_are_refused_at_admission() -> Result<()> {
         ("t", topic("deletionPolicy", json!("Orphan")), "Retain"),
         ("t", topic("replicationFactor", json!(0)), "greater than or equal to 1"),
     ];
-    for (name, manifest, told) in topics {
-        let refusal = stage.apply("KafkaTopic", name, manifest.clone()).await.expect_err(told).to_string();
-        assert!(refusal.contains(told), "{manifest}: {refusal}");
+    for (name, manifest, expected) in topics {
+        let error = fixture.apply("KafkaTopic", name, manifest.clone()).await.expect_err(expected).to_string();
+        assert!(error.contains(expected), "{manifest}: {error}");
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn immutable_fields_stay() -> Result<()> {
-    let stage = Stage::new("immutable").await?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    for (storage, told) in [
+    let fixture = Stage::new("immutable").await?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    for (storage, expected) in [
         (json!({"size": "900Mi"}), "a volume can grow, but not shrink"),
         (json!({"size": "1Gi", "volumes": 2}), "volumes is immutable"),
         (json!({"size": "1Gi", "ephemeral": true}), "ephemeral is immutable"),
     ] {
-        let refusal =
-            stage.apply("KafkaCluster", "demo", with("storage", storage)).await.expect_err("immutable");
-        assert!(refusal.to_string().contains(told), "{refusal}");
+        let error =
+            fixture.apply("KafkaCluster", "demo", with("storage", storage)).await.expect_err("immutable");
+        assert!(error.to_string().contains(expected), "{error}");
     }
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "topicName": "orders", "partitions": 1}});
-    stage.apply("KafkaTopic", "orders", topic.clone()).await?;
-    for (field, value, told) in [
+    fixture.apply("KafkaTopic", "orders", topic.clone()).await?;
+    for (field, value, expected) in [
         ("topicName", json!("others"), "topicName is immutable"),
         ("clusterRef", json!({"name": "another"}), "clusterRef is immutable"),
         ("clusterRef", json!({"name": "demo", "namespace": "elsewhere"}), "clusterRef is immutable"),
     ] {
         let mut changed = topic.clone();
         changed["spec"][field] = value;
-        let refusal = stage.apply("KafkaTopic", "orders", changed).await.expect_err(told).to_string();
-        assert!(refusal.contains(told), "{refusal}");
+        let error = fixture.apply("KafkaTopic", "orders", changed).await.expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
     }
     let mut without_name = topic;
     without_name["spec"].as_object_mut().expect("a spec").remove("topicName");
-    stage.apply("KafkaTopic", "orders", without_name).await?;
+    fixture.apply("KafkaTopic", "orders", without_name).await?;
     Ok(())
 }
 
 #[tokio::test]
 async fn keys_of_the_operator_are_refused_by_name() -> Result<()> {
-    let stage = Stage::new("owned").await?;
-    let _operator = stage.operator(None)?;
+    let fixture = Stage::new("owned").await?;
+    let _operator = fixture.operator(None)?;
     let keys = json!({"node.id": 7, "controller.quorum.voters": "1@a:9093", "log.retention.hours": 1});
-    stage.apply("KafkaCluster", "demo", with("config", keys)).await?;
-    let message = stage.await_condition("KafkaCluster", "demo", ("Ready", "False", "OperatorOwnedKey")).await;
+    fixture.apply("KafkaCluster", "demo", with("config", keys)).await?;
+    let message = fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "OperatorOwnedKey")).await;
     assert_eq!(message, "config: controller.quorum.voters, node.id are the operator's own");
-    until("an Event tells it", || async {
-        stage.events("demo").await.contains(&"OperatorOwnedKey".to_owned()).then_some(())
+    until("an Event reports it", || async {
+        fixture.events("demo").await.contains(&"OperatorOwnedKey".to_owned()).then_some(())
     })
     .await;
-    assert!(stage.get("StatefulSet", "demo-broker").await.is_none());
-    // kstatus takes this one for a failure, and the others for work in progress.
-    stage.await_condition("KafkaCluster", "demo", ("Stalled", "True", "OperatorOwnedKey")).await;
-    stage.apply("KafkaCluster", "demo", with("config", json!({"log.dirs": "/x"}))).await?;
+    assert!(fixture.get("StatefulSet", "demo-broker").await.is_none());
+    // kstatus treats Stalled as a failure, and the other conditions as work in progress.
+    fixture.await_condition("KafkaCluster", "demo", ("Stalled", "True", "OperatorOwnedKey")).await;
+    fixture.apply("KafkaCluster", "demo", with("config", json!({"log.dirs": "/x"}))).await?;
     until("another Event has its own text", || async {
-        stage.notes("demo").await.contains(&"config: log.dirs is the operator's own".to_owned()).then_some(())
+        fixture.notes("demo").await.contains(&"config: log.dirs is the operator's own".to_owned()).then_some(())
     })
     .await;
-    stage.apply("KafkaCluster", "demo", with("config", json!({"log.retention.hours": 1}))).await?;
-    stage.await_object("StatefulSet", "demo-broker").await;
+    fixture.apply("KafkaCluster", "demo", with("config", json!({"log.retention.hours": 1}))).await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
     Ok(())
 }
 
 #[tokio::test]
 async fn each_broker_has_a_load_balancer_where_the_spec_says_so() -> Result<()> {
-    let stage = Stage::new("outside").await?;
-    let _operator = stage.operator(None)?;
+    let fixture = Stage::new("outside").await?;
+    let _operator = fixture.operator(None)?;
     let host = "broker-{id}.kafka.example.org";
     let balancer =
         json!({"host": host, "annotations": {"external-dns.alpha.kubernetes.io/hostname": "{host}"}});
     let listener = json!({"name": "outer", "port": 9094, "type": "LoadBalancer", "service": balancer});
-    stage.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
-    let service = stage.await_object("Service", "demo-broker-0-outer").await;
+    fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+    let service = fixture.await_object("Service", "demo-broker-0-outer").await;
     assert_eq!(service.data["spec"]["type"], "LoadBalancer");
     let name = service.metadata.annotations.unwrap_or_default();
     let name = name.get("external-dns.alpha.kubernetes.io/hostname").cloned();
     assert_eq!(name.as_deref(), Some("broker-0.kafka.example.org"));
-    stage.pretend_ready("demo-broker-0").await?;
-    let cluster = stage.await_ready("KafkaCluster", "demo").await;
+    fixture.pretend_ready("demo-broker-0").await?;
+    let cluster = fixture.await_ready("KafkaCluster", "demo").await;
     let address = &cluster.data["status"]["listeners"][0]["bootstrapServers"];
     assert_eq!(address, "broker-0.kafka.example.org:9094");
 
-    let inner = json!([{"name": "outer", "port": 9094}]);
-    stage.apply("KafkaCluster", "demo", with("listeners", inner)).await?;
-    stage.await_gone("Service", "demo-broker-0-outer").await;
+    let internal = json!([{"name": "outer", "port": 9094}]);
+    fixture.apply("KafkaCluster", "demo", with("listeners", internal)).await?;
+    fixture.await_gone("Service", "demo-broker-0-outer").await;
     for name in ["demo-bootstrap", "demo-brokers", "demo-broker-0", "demo-broker-0-quorum"] {
-        assert!(stage.get("Service", name).await.is_some(), "{name} is still needed");
+        assert!(fixture.get("Service", name).await.is_some(), "{name} is still needed");
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn volumes_grow_where_their_class_lets_them() -> Result<()> {
-    let stage = Stage::new("growth").await?;
-    let _operator = stage.operator(None)?;
+    let fixture = Stage::new("growth").await?;
+    let _operator = fixture.operator(None)?;
     for (class, grows) in [("elastic", true), ("fixed", false)] {
         let body = json!({"provisioner": "example.com/none", "allowVolumeExpansion": grows});
-        stage.apply_global("StorageClass", class, body).await?;
+        fixture.apply_global("StorageClass", class, body).await?;
         let storage = |size: &str| {
             let annotations = json!({"backup": "daily"});
             with("storage", json!({"size": size, "storageClassName": class, "annotations": annotations}))
         };
-        stage.apply("KafkaCluster", class, storage("1Gi")).await?;
-        let claim = format!("data-{class}-broker-0");
-        stage.pretend_bound(&claim).await?;
-        stage.pretend_ready(&format!("{class}-broker-0")).await?;
-        stage.await_ready("KafkaCluster", class).await;
-        let set = stage.await_object("StatefulSet", &format!("{class}-broker")).await;
-        stage.apply("KafkaCluster", class, storage("3Gi")).await?;
+        fixture.apply("KafkaCluster", class, storage("1Gi")).await?;
+        let pvc = format!("data-{class}-broker-0");
+        fixture.pretend_bound(&pvc).await?;
+        fixture.pretend_ready(&format!("{class}-broker-0")).await?;
+        fixture.await_ready("KafkaCluster", class).await;
+        let set = fixture.await_object("StatefulSet", &format!("{class}-broker")).await;
+        fixture.apply("KafkaCluster", class, storage("3Gi")).await?;
         if grows {
-            until("the claim asks for more", || async {
-                let claim = stage.get("PersistentVolumeClaim", &claim).await?;
-                (claim.data["spec"]["resources"]["requests"]["storage"] == "3Gi").then_some(())
+            until("the PVC requests more storage", || async {
+                let pvc = fixture.get("PersistentVolumeClaim", &pvc).await?;
+                (pvc.data["spec"]["resources"]["requests"]["storage"] == "3Gi").then_some(())
             })
             .await;
         } else {
-            let concern = ("Degraded", "True", "VolumesTooSmall");
-            let message = stage.await_condition("KafkaCluster", class, concern).await;
+            let degraded = ("Degraded", "True", "VolumesTooSmall");
+            let message = fixture.await_condition("KafkaCluster", class, degraded).await;
             assert!(message.contains("must support resize"), "{message}");
         }
-        stage.await_ready("KafkaCluster", class).await;
-        let claim = stage.await_object("PersistentVolumeClaim", &claim).await;
+        fixture.await_ready("KafkaCluster", class).await;
+        let pvc = fixture.await_object("PersistentVolumeClaim", &pvc).await;
         assert_eq!(
-            claim.metadata.annotations.unwrap_or_default().get("backup").map(String::as_str),
+            pvc.metadata.annotations.unwrap_or_default().get("backup").map(String::as_str),
             Some("daily")
         );
-        let after = stage.await_object("StatefulSet", &format!("{class}-broker")).await;
+        let after = fixture.await_object("StatefulSet", &format!("{class}-broker")).await;
         assert_eq!(after.data["spec"], set.data["spec"], "no broker restarts");
     }
     Ok(())
@@ -331,46 +331,46 @@ async fn volumes_grow_where_their_class_lets_them() -> Result<()> {
 
 #[tokio::test]
 async fn pods_that_may_not_be_created_are_explained() -> Result<()> {
-    let stage = Stage::new("limited").await?;
+    let fixture = Stage::new("limited").await?;
     let limits = json!({"spec": {"limits": [{"type": "Pod", "max": {"memory": "64Mi"}}]}});
-    stage.apply("LimitRange", "small", limits).await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    let message = stage.await_condition("KafkaCluster", "demo", ("Degraded", "True", "PodsNotCreated")).await;
+    fixture.apply("LimitRange", "small", limits).await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let message = fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "PodsNotCreated")).await;
     assert!(message.contains("maximum memory usage per Pod is 64Mi"), "{message}");
     Ok(())
 }
 
 #[tokio::test]
 async fn an_object_of_somebody_else_is_not_taken() -> Result<()> {
-    let stage = Stage::new("conflict").await?;
-    let _operator = stage.operator(None)?;
+    let fixture = Stage::new("conflict").await?;
+    let _operator = fixture.operator(None)?;
     let body = json!({"spec": {"ports": [{"port": 80, "name": "web"}]}});
-    stage.apply("Service", "demo-bootstrap", body).await?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    let message = stage.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ObjectConflict")).await;
+    fixture.apply("Service", "demo-bootstrap", body).await?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let message = fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ObjectConflict")).await;
     assert!(message.contains("Service demo-bootstrap exists and is not this cluster's"), "{message}");
-    let service = stage.await_object("Service", "demo-bootstrap").await;
+    let service = fixture.await_object("Service", "demo-bootstrap").await;
     assert_eq!(service.data["spec"]["ports"][0]["port"], 80);
-    stage.delete("Service", "demo-bootstrap").await?;
-    stage.await_object("StatefulSet", "demo-broker").await;
+    fixture.delete("Service", "demo-bootstrap").await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_cluster_that_is_made_again_takes_up_its_volumes() -> Result<()> {
-    let stage = Stage::new("volumes").await?;
-    let _operator = stage.operator(None)?;
-    let claim = json!({
+    let fixture = Stage::new("volumes").await?;
+    let _operator = fixture.operator(None)?;
+    let pvc = json!({
         "metadata": {
             "labels": {"app.kubernetes.io/managed-by": "milena-operator", "kafka.milena.dev/cluster": "demo"},
             "annotations": {"kafka.milena.dev/cluster-id": "bWlsZW5hLXRlc3RzLTAwMA"},
         },
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
     });
-    stage.apply("PersistentVolumeClaim", "data-demo-broker-0", claim).await?;
-    stage.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
-    let set = stage.await_object("StatefulSet", "demo-broker").await;
+    fixture.apply("PersistentVolumeClaim", "data-demo-broker-0", pvc).await?;
+    fixture.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
+    let set = fixture.await_object("StatefulSet", "demo-broker").await;
     let spec = &set.data["spec"];
     let environment = spec["template"]["spec"]["containers"][0]["env"].as_array().expect("variables").clone();
     assert!(
@@ -381,61 +381,61 @@ async fn a_cluster_that_is_made_again_takes_up_its_volumes() -> Result<()> {
         spec["persistentVolumeClaimRetentionPolicy"],
         json!({"whenDeleted": "Delete", "whenScaled": "Retain"})
     );
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    await_policy(&stage, "Retain").await;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    await_policy(&fixture, "Retain").await;
     Ok(())
 }
 
-/// Waits until the claims of `demo` have this to expect when it is deleted.
-async fn await_policy(stage: &Stage, wanted: &str) {
-    until(&format!("the policy of the claims is {wanted}"), || async {
-        let set = stage.get("StatefulSet", "demo-broker").await?;
-        (set.data["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == wanted).then_some(())
+/// Waits until the StatefulSet of `demo` has the given `whenDeleted` PVC retention policy.
+async fn await_policy(fixture: &Stage, expected: &str) {
+    until(&format!("the PVC retention policy is {expected}"), || async {
+        let set = fixture.get("StatefulSet", "demo-broker").await?;
+        (set.data["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == expected).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
 async fn a_refused_spec_lets_no_volume_go_and_keeps_those_that_it_says() -> Result<()> {
-    let stage = Stage::new("spared").await?;
-    let _operator = stage.operator(None)?;
-    let refused = ("Ready", "False", "OperatorOwnedKey");
-    stage.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
-    await_policy(&stage, "Delete").await;
+    let fixture = Stage::new("spared").await?;
+    let _operator = fixture.operator(None)?;
+    let rejected = ("Ready", "False", "OperatorOwnedKey");
+    fixture.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
+    await_policy(&fixture, "Delete").await;
     let mut cluster = with("config", json!({"node.id": 1}));
-    stage.apply("KafkaCluster", "demo", cluster.clone()).await?;
-    await_policy(&stage, "Retain").await;
+    fixture.apply("KafkaCluster", "demo", cluster.clone()).await?;
+    await_policy(&fixture, "Retain").await;
 
     cluster["spec"]["deleteClaims"] = json!(true);
-    stage.apply("KafkaCluster", "demo", cluster).await?;
-    stage.await_condition("KafkaCluster", "demo", refused).await;
-    await_policy(&stage, "Retain").await;
-    stage.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
-    await_policy(&stage, "Delete").await;
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    fixture.await_condition("KafkaCluster", "demo", rejected).await;
+    await_policy(&fixture, "Retain").await;
+    fixture.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
+    await_policy(&fixture, "Delete").await;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_paused_cluster_is_left_alone() -> Result<()> {
-    let stage = Stage::new("still").await?;
-    let _operator = stage.operator(None)?;
+    let fixture = Stage::new("still").await?;
+    let _operator = fixture.operator(None)?;
     let mut paused = small();
     paused["metadata"]["annotations"] = json!({"kafka.milena.dev/paused": "true"});
-    stage.apply("KafkaCluster", "demo", paused).await?;
-    stage.await_condition("KafkaCluster", "demo", ("Progressing", "False", "Paused")).await;
-    assert!(stage.get("StatefulSet", "demo-broker").await.is_none());
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.await_object("StatefulSet", "demo-broker").await;
+    fixture.apply("KafkaCluster", "demo", paused).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Progressing", "False", "Paused")).await;
+    assert!(fixture.get("StatefulSet", "demo-broker").await.is_none());
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_cluster_takes_its_objects_with_it() -> Result<()> {
-    let stage = Stage::new("cascade").await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.await_object("StatefulSet", "demo-broker").await;
-    stage.delete("KafkaCluster", "demo").await?;
+    let fixture = Stage::new("cascade").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
+    fixture.delete("KafkaCluster", "demo").await?;
     for (kind, name) in [
         ("StatefulSet", "demo-broker"),
         ("Service", "demo-bootstrap"),
@@ -446,34 +446,34 @@ async fn a_cluster_takes_its_objects_with_it() -> Result<()> {
         ("NetworkPolicy", "demo-broker"),
         ("PodDisruptionBudget", "demo-broker"),
     ] {
-        stage.await_gone(kind, name).await;
+        fixture.await_gone(kind, name).await;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Result<()> {
-    let stage = Stage::new("roll").await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.pretend_ready("demo-broker-0").await?;
-    stage.await_ready("KafkaCluster", "demo").await;
-    let before = stage.await_object("Pod", "demo-broker-0").await.metadata.uid;
+    let fixture = Stage::new("roll").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let before = fixture.await_object("Pod", "demo-broker-0").await.metadata.uid;
 
-    // What concerns no broker restarts none.
-    stage.apply("KafkaCluster", "demo", with("allowedNamespaces", json!(["a"]))).await?;
-    stage.await_ready("KafkaCluster", "demo").await;
-    assert_eq!(stage.await_object("Pod", "demo-broker-0").await.metadata.uid, before);
+    // A change that does not affect the brokers restarts none of them.
+    fixture.apply("KafkaCluster", "demo", with("allowedNamespaces", json!(["a"]))).await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    assert_eq!(fixture.await_object("Pod", "demo-broker-0").await.metadata.uid, before);
 
-    stage.apply("KafkaCluster", "demo", with("config", json!({"num.partitions": 4}))).await?;
+    fixture.apply("KafkaCluster", "demo", with("config", json!({"num.partitions": 4}))).await?;
     until("the pod is replaced", || async {
-        (stage.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())
+        (fixture.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())
     })
     .await;
-    stage.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
-    stage.pretend_ready("demo-broker-0").await?;
-    stage.await_ready("KafkaCluster", "demo").await;
-    let evictions = stage
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let evictions = fixture
         .requests()?
         .into_iter()
         .filter(|request| request.resource == "pods" && request.verb == "create");
@@ -483,23 +483,23 @@ async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Re
 
 #[tokio::test]
 async fn an_eviction_that_fails_is_told() -> Result<()> {
-    let stage = Stage::new("stuck").await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.pretend_ready("demo-broker-0").await?;
-    stage.await_ready("KafkaCluster", "demo").await;
-    let before = stage.await_object("Pod", "demo-broker-0").await.metadata.uid;
-    // The API server evicts no pod that two budgets speak of.
+    let fixture = Stage::new("stuck").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let before = fixture.await_object("Pod", "demo-broker-0").await.metadata.uid;
+    // The API server cannot evict a pod that two budgets select.
     let selector = json!({"matchLabels": {"kafka.milena.dev/cluster": "demo"}});
     let second = json!({"spec": {"maxUnavailable": 1, "selector": selector}});
-    stage.apply("PodDisruptionBudget", "second", second).await?;
-    stage.apply("KafkaCluster", "demo", with("config", json!({"num.partitions": 4}))).await?;
+    fixture.apply("PodDisruptionBudget", "second", second).await?;
+    fixture.apply("KafkaCluster", "demo", with("config", json!({"num.partitions": 4}))).await?;
     let failed = ("Degraded", "True", "EvictionFailed");
-    let message = stage.await_condition("KafkaCluster", "demo", failed).await;
+    let message = fixture.await_condition("KafkaCluster", "demo", failed).await;
     assert!(message.starts_with("evict demo-broker-0: "), "{message}");
-    stage.delete("PodDisruptionBudget", "second").await?;
+    fixture.delete("PodDisruptionBudget", "second").await?;
     until("the pod is replaced", || async {
-        (stage.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())
+        (fixture.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())
     })
     .await;
     Ok(())
@@ -507,33 +507,33 @@ async fn an_eviction_that_fails_is_told() -> Result<()> {
 
 #[tokio::test]
 async fn volumes_stay_or_go_as_the_spec_says() -> Result<()> {
-    let stage = Stage::new("claims").await?;
-    let _operator = stage.operator(None)?;
-    stage.apply("KafkaCluster", "keeps", small()).await?;
-    stage.apply("KafkaCluster", "goes", with("deleteClaims", json!(true))).await?;
+    let fixture = Stage::new("claims").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "keeps", small()).await?;
+    fixture.apply("KafkaCluster", "goes", with("deleteClaims", json!(true))).await?;
     for cluster in ["keeps", "goes"] {
-        let claim = stage.await_object("PersistentVolumeClaim", &format!("data-{cluster}-broker-0")).await;
-        let id = claim.metadata.annotations.unwrap_or_default().remove("kafka.milena.dev/cluster-id");
-        assert_eq!(id.map(|id| id.len()), Some(22), "the claim remembers the cluster");
+        let pvc = fixture.await_object("PersistentVolumeClaim", &format!("data-{cluster}-broker-0")).await;
+        let id = pvc.metadata.annotations.unwrap_or_default().remove("kafka.milena.dev/cluster-id");
+        assert_eq!(id.map(|id| id.len()), Some(22), "the PVC records the cluster id");
     }
-    // The controller marks the claim before the owner may go with it.
-    until("the claim belongs to its StatefulSet", || async {
-        let claim = stage.get("PersistentVolumeClaim", "data-goes-broker-0").await?;
-        claim.metadata.owner_references.map(drop)
+    // The StatefulSet controller must set the PVC's owner reference before the owner is deleted.
+    until("the PVC belongs to its StatefulSet", || async {
+        let pvc = fixture.get("PersistentVolumeClaim", "data-goes-broker-0").await?;
+        pvc.metadata.owner_references.map(drop)
     })
     .await;
     for cluster in ["keeps", "goes"] {
-        stage.delete("KafkaCluster", cluster).await?;
-        stage.await_gone("StatefulSet", &format!("{cluster}-broker")).await;
+        fixture.delete("KafkaCluster", cluster).await?;
+        fixture.await_gone("StatefulSet", &format!("{cluster}-broker")).await;
     }
-    stage.await_gone("PersistentVolumeClaim", "data-goes-broker-0").await;
-    let kept = stage.get("PersistentVolumeClaim", "data-keeps-broker-0").await.expect("it is kept");
-    assert_eq!(kept.metadata.deletion_timestamp, None);
+    fixture.await_gone("PersistentVolumeClaim", "data-goes-broker-0").await;
+    let retained = fixture.get("PersistentVolumeClaim", "data-keeps-broker-0").await.expect("it is kept");
+    assert_eq!(retained.metadata.deletion_timestamp, None);
 
-    // The cluster that is made again has another UID and the same id.
-    let id = kept.metadata.annotations.unwrap_or_default().remove("kafka.milena.dev/cluster-id");
-    stage.apply("KafkaCluster", "keeps", small()).await?;
-    let set = stage.await_object("StatefulSet", "keeps-broker").await;
+    // The recreated cluster has a new UID but the same cluster id.
+    let id = retained.metadata.annotations.unwrap_or_default().remove("kafka.milena.dev/cluster-id");
+    fixture.apply("KafkaCluster", "keeps", small()).await?;
+    let set = fixture.await_object("StatefulSet", "keeps-broker").await;
     let template = &set.data["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"];
     assert_eq!(template["kafka.milena.dev/cluster-id"].as_str().map(str::to_owned), id);
     Ok(())

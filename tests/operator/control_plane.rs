@@ -1,7 +1,7 @@
 //! A real API server for tests: etcd, kube-apiserver and a few controllers, as processes on loopback ports.
 //!
-//! One serves all tests of a run; each test has namespaces of its own. Nothing schedules or runs pods. The audit log tells
-//! who asked for what.
+//! All tests of a run share one control plane, and each test has separate namespaces. Pods are neither scheduled nor run. The
+//! audit log records each user's requests.
 
 use std::collections::HashSet;
 use std::fs;
@@ -27,7 +27,8 @@ use tokio::sync::OnceCell;
 use crate::api;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Namespaces and what is owned go; StatefulSets make pods and claims, which nobody schedules or binds; budgets count.
+/// The controllers that the tests need. They delete namespaces and owned objects, create the pods and PVCs of StatefulSets (which
+/// stay unscheduled and unbound), and update disruption budgets.
 const CONTROLLERS: [&str; 5] = [
     "namespace-controller",
     "garbage-collector-controller",
@@ -46,7 +47,7 @@ pub(crate) struct ControlPlane {
     server: String,
     folder: PathBuf,
     authority: Authority,
-    /// The users that have a kubeconfig already.
+    /// The users whose kubeconfig has already been written.
     users: Mutex<HashSet<String>>,
     _processes: Vec<Child>,
 }
@@ -56,7 +57,7 @@ struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// One request that the API server answered.
+/// One request from the API server's audit log.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Request {
     pub(crate) verb: String,
@@ -65,26 +66,27 @@ pub(crate) struct Request {
 }
 
 impl ControlPlane {
-    /// The one of this run, started when the first test asks for it.
+    /// Returns the shared control plane, starting it on first use.
     pub(crate) async fn shared() -> &'static Self {
         PLANE.get_or_init(|| async { Self::start().await.expect("start the control plane") }).await
     }
 
     async fn start() -> Result<Self> {
-        let folder = TempDir::with_prefix("milena-control-plane-")?.keep();
-        let authority = Authority::new()?;
-        write_secrets(&folder, &authority)?;
+        let dir = TempDir::with_prefix("milena-control-plane-")?.keep();
+        let ca = Authority::new()?;
+        write_secrets(&dir, &ca)?;
         let (etcd, etcd_peer, secure) = (free_port()?, free_port()?, free_port()?);
         let server = format!("https://127.0.0.1:{secure}");
         let mut processes = vec![
-            spawn(&folder, "etcd", &etcd_flags(&folder, etcd, etcd_peer))?,
-            spawn(&folder, "kube-apiserver", &server_flags(&folder, etcd, secure))?,
+            spawn(&dir, "etcd", &etcd_flags(&dir, etcd, etcd_peer))?,
+            spawn(&dir, "kube-apiserver", &server_flags(&dir, etcd, secure))?,
         ];
         let users = Mutex::default();
-        let mut plane = Self { server, folder, authority, users, _processes: Vec::new() };
+        let mut plane = Self { server, folder: dir, authority: ca, users, _processes: Vec::new() };
         let admin = plane.kubeconfig("admin", &["system:masters"])?;
         plane.await_ready().await?;
-        // First: its garbage collector looks for new kinds only every 30 seconds.
+        // Install the CRDs before starting the controller manager, whose garbage collector discovers new kinds only every 30
+        // seconds.
         plane.install_definitions().await?;
         let flags = [
             format!("--kubeconfig={}", admin.display()),
@@ -99,19 +101,19 @@ impl ControlPlane {
         Ok(plane)
     }
 
-    /// A client with every right.
+    /// Returns a client with all permissions.
     pub(crate) async fn admin(&self) -> Result<Client> {
         self.client("admin", &["system:masters"]).await
     }
 
-    /// A client that is `user`.
+    /// Returns a client that authenticates as `user`.
     pub(crate) async fn client(&self, user: &str, groups: &[&str]) -> Result<Client> {
         let kubeconfig = Kubeconfig::read_from(self.kubeconfig(user, groups)?)?;
         let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
         Ok(Client::try_from(config)?)
     }
 
-    /// A kubeconfig for `user`, made when it is first asked for.
+    /// Returns the path of the kubeconfig for `user`, writing it on first use.
     pub(crate) fn kubeconfig(&self, user: &str, groups: &[&str]) -> Result<PathBuf> {
         let path = |kind: &str| self.folder.join(format!("{user}.{kind}"));
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,7 +138,7 @@ impl ControlPlane {
         Ok(path("kubeconfig"))
     }
 
-    /// Everything that `user` asked for so far, watches aside, in order.
+    /// Returns all requests of `user` so far, in order, except watches.
     pub(crate) fn requests(&self, user: &str) -> Result<Vec<Request>> {
         let log = fs::read_to_string(self.folder.join("audit.log"))?;
         let entries = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -165,7 +167,7 @@ impl ControlPlane {
         }
     }
 
-    /// The committed definitions, as `kubectl apply` brings them.
+    /// Installs the CRDs from `crds/` and waits until they are established.
     async fn install_definitions(&self) -> Result<()> {
         let client = self.admin().await?;
         let definitions: Api<DynamicObject> =
@@ -219,9 +221,9 @@ impl Authority {
     }
 }
 
-fn write_secrets(folder: &Path, authority: &Authority) -> Result<()> {
+fn write_secrets(dir: &Path, ca: &Authority) -> Result<()> {
     let addresses = [SanType::IpAddress([127, 0, 0, 1].into())];
-    let (certificate, key) = authority.issue("kube-apiserver", &[], &addresses)?;
+    let (certificate, key) = ca.issue("kube-apiserver", &[], &addresses)?;
     let accounts = KeyPair::generate()?;
     let policy = json!({
         "apiVersion": "audit.k8s.io/v1",
@@ -229,18 +231,18 @@ fn write_secrets(folder: &Path, authority: &Authority) -> Result<()> {
         "omitStages": ["RequestReceived", "ResponseStarted"],
         "rules": [{"level": "Metadata"}],
     });
-    fs::write(folder.join("ca.crt"), &authority.certificate)?;
-    fs::write(folder.join("server.crt"), certificate)?;
-    fs::write(folder.join("server.key"), key)?;
-    fs::write(folder.join("accounts.key"), accounts.serialize_pem())?;
-    fs::write(folder.join("accounts.pub"), accounts.public_key_pem())?;
-    fs::write(folder.join("audit-policy.yaml"), policy.to_string())?;
+    fs::write(dir.join("ca.crt"), &ca.certificate)?;
+    fs::write(dir.join("server.crt"), certificate)?;
+    fs::write(dir.join("server.key"), key)?;
+    fs::write(dir.join("accounts.key"), accounts.serialize_pem())?;
+    fs::write(dir.join("accounts.pub"), accounts.public_key_pem())?;
+    fs::write(dir.join("audit-policy.yaml"), policy.to_string())?;
     Ok(())
 }
 
-fn etcd_flags(folder: &Path, client: u16, peer: u16) -> Vec<String> {
+fn etcd_flags(dir: &Path, client: u16, peer: u16) -> Vec<String> {
     vec![
-        format!("--data-dir={}", folder.join("etcd").display()),
+        format!("--data-dir={}", dir.join("etcd").display()),
         format!("--listen-client-urls=http://127.0.0.1:{client}"),
         format!("--advertise-client-urls=http://127.0.0.1:{client}"),
         format!("--listen-peer-urls=http://127.0.0.1:{peer}"),
@@ -248,8 +250,8 @@ fn etcd_flags(folder: &Path, client: u16, peer: u16) -> Vec<String> {
     ]
 }
 
-fn server_flags(folder: &Path, etcd: u16, secure: u16) -> Vec<String> {
-    let file = |name: &str| folder.join(name).display().to_string();
+fn server_flags(dir: &Path, etcd: u16, secure: u16) -> Vec<String> {
+    let file = |name: &str| dir.join(name).display().to_string();
     vec![
         format!("--etcd-servers=http://127.0.0.1:{etcd}"),
         format!("--secure-port={secure}"),
@@ -270,12 +272,12 @@ fn server_flags(folder: &Path, etcd: u16, secure: u16) -> Vec<String> {
     ]
 }
 
-fn spawn(folder: &Path, program: &str, flags: &[String]) -> Result<Child> {
+fn spawn(dir: &Path, program: &str, flags: &[String]) -> Result<Child> {
     let binary = paths::cache().join("kubernetes/bin").join(program);
     anyhow::ensure!(binary.exists(), "{} is missing: hack/kubernetes/tools.sh builds it", binary.display());
-    let log = fs::File::create(folder.join(format!("{program}.log")))?;
+    let log = fs::File::create(dir.join(format!("{program}.log")))?;
     let mut command = Command::new("sh");
     command.args(["-c", GUARD, "guard"]).arg(binary).args(flags);
-    command.env("FOLDER", folder).stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
+    command.env("FOLDER", dir).stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
     command.spawn().with_context(|| format!("start {program}"))
 }

@@ -1,4 +1,4 @@
-//! One test's namespaces, an operator that may do there what the chart grants, and short words for what tests do.
+//! Test fixture: the namespaces of one test, an operator with the chart's RBAC permissions, and helpers for common steps.
 
 use std::fs;
 use std::process::Command;
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use crate::api::{resource, until};
 use crate::control_plane::{ControlPlane, Request};
 
-/// Seconds between two looks at Kafka, short enough for tests of drift.
+/// Seconds between two drift checks, short enough for the drift tests.
 const DRIFT_INTERVAL: &str = "0.5";
 
-/// Where a test plays.
+/// The namespaces and API client of one test.
 pub(crate) struct Stage {
     plane: &'static ControlPlane,
     client: Client,
@@ -30,40 +30,40 @@ impl Stage {
         Self::with_others(name, &[]).await
     }
 
-    /// `others` are the endings of further namespaces that the operator serves.
+    /// Creates a fixture with additional watched namespaces. `others` holds their name suffixes.
     pub(crate) async fn with_others(name: &str, others: &[&str]) -> Result<Self> {
         let plane = ControlPlane::shared().await;
         let namespace = format!("{name}-{}", &uuid::Uuid::new_v4().simple().to_string()[..6]);
         let others: Vec<_> = others.iter().map(|other| format!("{namespace}-{other}")).collect();
-        let stage = Self { plane, client: plane.admin().await?, namespace, others };
-        for namespace in stage.namespaces().chain([&stage.home()]) {
+        let fixture = Self { plane, client: plane.admin().await?, namespace, others };
+        for namespace in fixture.namespaces().chain([&fixture.home()]) {
             let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
-            stage.namespaces_api().create(&PostParams::default(), &serde_json::from_value(body)?).await?;
+            fixture.namespaces_api().create(&PostParams::default(), &serde_json::from_value(body)?).await?;
         }
-        stage.grant().await?;
-        Ok(stage)
+        fixture.grant().await?;
+        Ok(fixture)
     }
 
     fn namespaces(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.namespace).chain(&self.others)
     }
 
-    /// The namespace with that ending.
-    pub(crate) fn other(&self, ending: &str) -> String {
-        format!("{}-{ending}", self.namespace)
+    /// Returns the name of the additional namespace with this suffix.
+    pub(crate) fn other(&self, suffix: &str) -> String {
+        format!("{}-{suffix}", self.namespace)
     }
 
-    /// The name by which the API server knows this test's operators.
+    /// Returns the Kubernetes user name of this test's operators.
     fn user(&self) -> String {
         format!("operator-{}", self.namespace)
     }
 
-    /// Where the operator lives.
+    /// Returns the operator's namespace.
     pub(crate) fn home(&self) -> String {
         self.other("operator")
     }
 
-    /// Leaves the operators of this test without any right to these resources.
+    /// Removes all permissions on `resources` from this test's operators.
     pub(crate) async fn revoke(&self, resources: &[&str]) -> Result<()> {
         let mut rules = chart_rules()?;
         for rule in rules.as_array_mut().context("rules are a list")? {
@@ -75,7 +75,7 @@ impl Stage {
         Ok(())
     }
 
-    /// What the chart grants to an operator that serves all namespaces.
+    /// Grants the permissions that the chart gives to an operator that watches all namespaces.
     async fn grant(&self) -> Result<()> {
         let user = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": self.user()}]);
         let reference = |kind: &str, name: &str| json!({"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name});
@@ -92,14 +92,14 @@ impl Stage {
         Ok(())
     }
 
-    /// Starts an operator and waits until it leads. Without a broker it finds none.
+    /// Starts an operator and waits until it holds the Lease. If `broker` is `None`, the operator cannot reach any broker.
     pub(crate) fn operator(&self, broker: Option<&TestBroker>) -> Result<Process> {
         let mut operator = self.standby("operator-0", broker)?;
         operator.line_with("leading", std::time::Duration::from_secs(60));
         Ok(operator)
     }
 
-    /// Starts an operator that finds every broker at `address`, and waits until it leads.
+    /// Starts an operator that connects to every broker at `address`, and waits until it holds the Lease.
     pub(crate) fn operator_at(&self, address: &str) -> Result<Process> {
         let mut operator = self.standby_at("operator-0", Some(address))?;
         operator.line_with("leading", std::time::Duration::from_secs(60));
@@ -111,7 +111,7 @@ impl Stage {
         self.standby_at(identity, broker.map(TestBroker::bootstrap).as_deref())
     }
 
-    /// Starts an operator as a pod of the Deployment `milena-operator`, and waits until it leads.
+    /// Starts an operator as if it were a pod of the Deployment `milena-operator`, and waits until it holds the Lease.
     pub(crate) fn deployed_operator(&self, broker: &TestBroker) -> Result<Process> {
         let mut command = self.operator_command("operator-0", Some(&broker.bootstrap()))?;
         command.env("MILENA_DEPLOYMENT", "milena-operator");
@@ -143,7 +143,7 @@ impl Stage {
         Ok(command)
     }
 
-    /// Runs another command of the operator's binary to its end.
+    /// Runs another subcommand of the operator's binary and returns its output.
     pub(crate) fn command(&self, arguments: &[&str]) -> Result<std::process::Output> {
         let mut command = Command::new(paths::binary("milena-operator"));
         command
@@ -153,7 +153,7 @@ impl Stage {
         Ok(command.output()?)
     }
 
-    /// What the operators of this test asked the API server for so far, watches aside.
+    /// Returns the API server requests of this test's operators so far, except watches.
     pub(crate) fn requests(&self) -> Result<Vec<Request>> {
         self.plane.requests(&self.user())
     }
@@ -162,13 +162,13 @@ impl Stage {
         Api::namespaced_with(self.client.clone(), namespace, &resource(kind))
     }
 
-    /// Who holds the Lease.
+    /// Returns the identity of the Lease holder.
     pub(crate) async fn leader(&self) -> Option<String> {
         let lease = self.api(&self.home(), "Lease").get_opt("milena-operator").await.ok()??;
         lease.data["spec"]["holderIdentity"].as_str().map(str::to_owned)
     }
 
-    /// Creates or changes an object of the first namespace, as a person with `kubectl apply` does.
+    /// Creates or updates an object in the first namespace, like `kubectl apply`.
     pub(crate) async fn apply(
         &self,
         kind: &str,
@@ -188,7 +188,7 @@ impl Stage {
         apply(&self.api(namespace, kind), kind, name, body).await
     }
 
-    /// What a scheduler does: gives a pod its node, which is made in the zone.
+    /// Simulates the scheduler: creates `node` in `zone` and binds the pod to it.
     pub(crate) async fn bind(&self, pod: &str, node: &str, zone: &str) -> Result<()> {
         let labels = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": zone}}});
         self.apply_global("Node", node, labels).await?;
@@ -213,7 +213,7 @@ impl Stage {
         apply(&Api::all_with(self.client.clone(), &resource(kind)), kind, name, body).await
     }
 
-    /// Changes an object behind the operator's back.
+    /// Changes an object with a merge patch, bypassing the operator.
     pub(crate) async fn merge(
         &self,
         kind: &str,
@@ -224,15 +224,15 @@ impl Stage {
     }
 
     pub(crate) async fn get(&self, kind: &str, name: &str) -> Option<DynamicObject> {
-        self.api(&self.namespace, kind).get_opt(name).await.expect("the API server answers")
+        self.api(&self.namespace, kind).get_opt(name).await.expect("the API server responds")
     }
 
-    /// Waits for an object.
+    /// Waits until an object exists, and returns it.
     pub(crate) async fn await_object(&self, kind: &str, name: &str) -> DynamicObject {
         until(&format!("{kind} {name}"), || self.get(kind, name)).await
     }
 
-    /// Asks for an object's deletion.
+    /// Requests the deletion of an object, without waiting.
     pub(crate) async fn delete(&self, kind: &str, name: &str) -> Result<()> {
         self.api(&self.namespace, kind).delete(name, &DeleteParams::background()).await?;
         Ok(())
@@ -244,7 +244,7 @@ impl Stage {
         until(&format!("{kind} {name} is gone"), gone).await;
     }
 
-    /// Asks for the deletion of the first namespace.
+    /// Requests the deletion of the first namespace, without waiting.
     pub(crate) async fn delete_namespace(&self) -> Result<()> {
         self.namespaces_api().delete(&self.namespace, &DeleteParams::background()).await?;
         Ok(())
@@ -261,9 +261,9 @@ impl Stage {
         Api::all_with(self.client.clone(), &resource("Namespace"))
     }
 
-    /// Waits until a condition of the present generation has this status and reason, and yields its message.
-    pub(crate) async fn await_condition(&self, kind: &str, name: &str, wanted: (&str, &str, &str)) -> String {
-        self.await_condition_in(&self.namespace, kind, name, wanted).await
+    /// Waits until a condition of the current generation has the given status and reason, and returns its message.
+    pub(crate) async fn await_condition(&self, kind: &str, name: &str, expected: (&str, &str, &str)) -> String {
+        self.await_condition_in(&self.namespace, kind, name, expected).await
     }
 
     pub(crate) async fn await_condition_in(
@@ -274,16 +274,16 @@ impl Stage {
         (condition, status, reason): (&str, &str, &str),
     ) -> String {
         let api = self.api(namespace, kind);
-        let seen = std::cell::RefCell::new(Value::Null);
+        let last_status = std::cell::RefCell::new(Value::Null);
         let probe = || async {
-            let object = api.get_opt(name).await.expect("the API server answers")?;
-            *seen.borrow_mut() = object.data["status"].clone();
+            let object = api.get_opt(name).await.expect("the API server responds")?;
+            *last_status.borrow_mut() = object.data["status"].clone();
             let conditions = object.data["status"]["conditions"].as_array()?.clone();
             let found = conditions.into_iter().find(|found| found["type"] == condition)?;
-            let is_wanted = found["status"] == status
+            let is_expected = found["status"] == status
                 && found["reason"] == reason
                 && found["observedGeneration"] == json!(object.metadata.generation);
-            is_wanted.then(|| found["message"].as_str().unwrap_or_default().to_owned())
+            is_expected.then(|| found["message"].as_str().unwrap_or_default().to_owned())
         };
         let what = format!("{kind} {name} has {condition}={status} {reason}");
         let waiting = until(&what, probe);
@@ -293,43 +293,43 @@ impl Stage {
         loop {
             tokio::select! {
                 message = &mut waiting => return message,
-                _ = ticks.tick() => eprintln!("still waiting: {what}; now {}", seen.borrow()),
+                _ = ticks.tick() => eprintln!("still waiting: {what}; now {}", last_status.borrow()),
             }
         }
     }
 
     pub(crate) async fn await_ready(&self, kind: &str, name: &str) -> DynamicObject {
         self.await_condition(kind, name, ("Ready", "True", "Ready")).await;
-        self.get(kind, name).await.expect("it was there a moment ago")
+        self.get(kind, name).await.expect("the object existed a moment ago")
     }
 
-    /// The reasons of the Events about an object.
+    /// Returns the reasons of the Events about an object.
     pub(crate) async fn events(&self, name: &str) -> Vec<String> {
         self.of_events(name, "reason").await
     }
 
-    /// The texts of the Events about an object.
+    /// Returns the notes of the Events about an object.
     pub(crate) async fn notes(&self, name: &str) -> Vec<String> {
         self.of_events(name, "note").await
     }
 
     async fn of_events(&self, name: &str, field: &str) -> Vec<String> {
         let events = self.api(&self.namespace, "Event").list(&kube::api::ListParams::default()).await;
-        let events = events.expect("the API server answers").items.into_iter();
+        let events = events.expect("the API server responds").items.into_iter();
         let about = events.filter(|event| event.data["regarding"]["name"] == name);
         about.filter_map(|event| event.data[field].as_str().map(str::to_owned)).collect()
     }
 
-    /// What a provisioner would report of a claim that has its volume.
-    pub(crate) async fn pretend_bound(&self, claim: &str) -> Result<()> {
-        self.await_object("PersistentVolumeClaim", claim).await;
+    /// Simulates a provisioner by marking the PVC as bound.
+    pub(crate) async fn pretend_bound(&self, pvc: &str) -> Result<()> {
+        self.await_object("PersistentVolumeClaim", pvc).await;
         let status = json!({"status": {"phase": "Bound", "capacity": {"storage": "1Gi"}}});
         let api = self.api(&self.namespace, "PersistentVolumeClaim");
-        api.patch_status(claim, &PatchParams::default(), &Patch::Merge(status)).await?;
+        api.patch_status(pvc, &PatchParams::default(), &Patch::Merge(status)).await?;
         Ok(())
     }
 
-    /// What a kubelet would report of a pod whose broker is ready.
+    /// Simulates a kubelet by marking the pod as ready.
     pub(crate) async fn pretend_ready(&self, pod: &str) -> Result<()> {
         self.await_object("Pod", pod).await;
         let now = "2026-01-01T00:00:00Z";
@@ -356,7 +356,7 @@ async fn apply(
     api.patch(name, &params, &Patch::Apply(body)).await
 }
 
-/// The rules that the chart grants, read from its template.
+/// Returns the RBAC rules that the chart grants, read from its template.
 fn chart_rules() -> Result<Value> {
     let text = fs::read_to_string(paths::repository().join("charts/milena/templates/rbac.yaml"))?;
     let from = text.split("define \"milena.rules\" -}}").nth(1).context("the chart names its rules")?;
@@ -364,7 +364,7 @@ fn chart_rules() -> Result<Value> {
     Ok(serde_saphyr::from_str(rules)?)
 }
 
-/// What the chart grants in the operator's own namespace.
+/// Returns the RBAC rules that the chart grants in the operator's namespace.
 fn lease_rules() -> Value {
     let group = ["coordination.k8s.io"];
     json!([

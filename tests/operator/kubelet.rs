@@ -1,7 +1,7 @@
-//! Plays the kubelets: the brokers of a cluster's pods run as processes, each at an address of loopback that is its pod's own, with
-//! the configuration and the certificates that the operator gave it.
+//! A simulated kubelet. It runs the broker of each pod as a local process with a separate loopback address, using the
+//! configuration and certificates that the operator generated.
 //!
-//! There is no DNS here, so names of Services and pods are replaced by these addresses.
+//! There is no DNS, so the names of Services and pods are replaced by these addresses.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,21 +21,21 @@ use tokio::task::JoinHandle;
 
 use crate::fixture::Stage;
 
-/// Pause between two looks at the pods.
+/// Interval between two syncs of the pods.
 const PAUSE: Duration = Duration::from_millis(100);
 const HTTP_PORT: u16 = 9644;
-/// What a pod mounts, but for its volumes.
+/// Mount paths in a pod, which are mapped to local directories.
 const CERTIFICATES: &str = "/etc/milena-certificates";
 const CONFIG: &str = "/etc/milena";
 const VOLUME: &str = "/var/lib/milena";
 
-/// Runs until it is dropped.
+/// The simulated kubelet, which runs until it is dropped.
 pub(crate) struct Kubelet {
     network: Network,
     task: JoinHandle<()>,
 }
 
-/// The addresses of the pods of a test.
+/// The loopback addresses of the pods of one test.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Network([u8; 2]);
 
@@ -45,7 +45,7 @@ impl Network {
         Self([a.max(1), b])
     }
 
-    /// The address of a node.
+    /// Returns the address of the Kafka node `id`.
     pub(crate) fn address(self, id: usize) -> String {
         let [a, b] = self.0;
         format!("127.{a}.{b}.{}", 10 + if id < 1000 { id } else { id - 900 })
@@ -70,13 +70,13 @@ struct Node {
 }
 
 impl Kubelet {
-    pub(crate) fn start(stage: &Stage, network: Network) -> Result<Self> {
-        let api = |kind| stage.api(&stage.namespace, kind);
+    pub(crate) fn start(fixture: &Stage, network: Network) -> Result<Self> {
+        let api = |kind| fixture.api(&fixture.namespace, kind);
         let mut node = Node {
             pods: api("Pod"),
             secrets: api("Secret"),
             config_maps: api("ConfigMap"),
-            namespace: stage.namespace.clone(),
+            namespace: fixture.namespace.clone(),
             network,
             folder: TempDir::with_prefix("milena-pods-")?,
             running: BTreeMap::new(),
@@ -86,14 +86,14 @@ impl Kubelet {
                 if let Err(error) = node.look().await {
                     eprintln!("kubelet: {error:#}");
                 }
-                // The pace of a kubelet, nothing is waited for.
+                // This sleep only sets the sync interval; it does not wait for a condition.
                 tokio::time::sleep(PAUSE).await;
             }
         });
         Ok(Self { network, task })
     }
 
-    /// Where clients reach a broker's listener.
+    /// Returns the address of a broker's listener.
     pub(crate) fn broker(&self, id: usize, port: u16) -> String {
         format!("{}:{port}", self.network.address(id))
     }
@@ -109,9 +109,9 @@ impl Node {
     async fn look(&mut self) -> Result<()> {
         let pods = self.pods.list(&ListParams::default()).await?.items;
         for (name, pod) in &mut self.running {
-            let is_there =
+            let exists =
                 pods.iter().any(|it| it.name_any() == *name && it.uid().as_ref() == Some(&pod.uid));
-            if !is_there && !pod.is_stopping {
+            if !exists && !pod.is_stopping {
                 pod.process.signal("TERM");
                 pod.is_stopping = true;
             }
@@ -119,11 +119,11 @@ impl Node {
         self.running.retain(|_, pod| pod.process.ended().is_none());
         for pod in &pods {
             let name = pod.name_any();
-            let folder = self.folder.path().join(&name);
-            self.mount(pod, &folder).await?;
+            let dir = self.folder.path().join(&name);
+            self.mount(pod, &dir).await?;
             let address = self.network.address(id_of(pod)?);
             let Some(running) = self.running.get_mut(&name) else {
-                let process = self.launch(pod, &folder)?;
+                let process = self.launch(pod, &dir)?;
                 let uid = pod.uid().context("a pod has a UID")?;
                 self.running.insert(name, Pod { uid, process, is_ready: false, is_stopping: false });
                 continue;
@@ -137,8 +137,8 @@ impl Node {
         Ok(())
     }
 
-    /// Writes the files that the pod's volumes hold now.
-    async fn mount(&self, pod: &DynamicObject, folder: &Path) -> Result<()> {
+    /// Writes the current contents of the pod's Secret and ConfigMap volumes to files.
+    async fn mount(&self, pod: &DynamicObject, dir: &Path) -> Result<()> {
         for volume in pod.data["spec"]["volumes"].as_array().into_iter().flatten() {
             let name = volume["name"].as_str().unwrap_or_default();
             let (api, source) = match volume["secret"]["secretName"].as_str() {
@@ -148,13 +148,13 @@ impl Node {
                     None => continue,
                 },
             };
-            let path = folder.join(if name == "config" { "config" } else { name });
+            let path = dir.join(if name == "config" { "config" } else { name });
             fs::create_dir_all(&path)?;
             let data = api.get_opt(source).await?.with_context(|| format!("{source} is not there"))?.data;
             for (file, contents) in data["data"].as_object().into_iter().flatten() {
                 let text = contents.as_str().unwrap_or_default();
                 let contents = match volume["secret"].is_null() {
-                    true => self.here(text, folder).into_bytes(),
+                    true => self.here(text, dir).into_bytes(),
                     false => serde_json::from_value::<k8s_openapi::ByteString>(contents.clone())?.0,
                 };
                 if fs::read(path.join(file)).ok().as_ref() != Some(&contents) {
@@ -166,9 +166,9 @@ impl Node {
         Ok(())
     }
 
-    /// A text of the pod as it is true here: paths, names in DNS, and listeners at the pod's address alone.
-    fn here(&self, text: &str, folder: &Path) -> String {
-        let path = |name: &str| folder.join(name).display().to_string();
+    /// Replaces the mount paths and DNS names in `text` with local paths and loopback addresses.
+    fn here(&self, text: &str, dir: &Path) -> String {
+        let path = |name: &str| dir.join(name).display().to_string();
         let mut text = text
             .replace(CERTIFICATES, &path("certificates"))
             .replace(CONFIG, &path("config"))
@@ -186,9 +186,9 @@ impl Node {
         text
     }
 
-    fn launch(&self, pod: &DynamicObject, folder: &Path) -> Result<Process> {
+    fn launch(&self, pod: &DynamicObject, dir: &Path) -> Result<Process> {
         let address = self.network.address(id_of(pod)?);
-        let file: PathBuf = folder.join("config/server.properties");
+        let file: PathBuf = dir.join("config/server.properties");
         let listeners = fs::read_to_string(&file)?;
         let listeners =
             listeners.lines().find_map(|line| line.strip_prefix("listeners=")).context("listeners")?;
@@ -214,7 +214,7 @@ impl Node {
             variables.insert(name, value);
         }
         for (name, value) in variables {
-            command.env(name, self.here(&value, folder));
+            command.env(name, self.here(&value, dir));
         }
         Ok(Process::start(command)?)
     }
@@ -245,17 +245,17 @@ fn id_of(pod: &DynamicObject) -> Result<usize> {
 }
 
 fn is_ready(address: &str) -> bool {
-    let ask = || -> Result<String> {
+    let request = || -> Result<String> {
         let mut stream = frame::connect(&format!("{address}:{HTTP_PORT}"))?;
         write!(stream, "GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     };
-    ask().is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
+    request().is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
 }
 
-/// A Secret's contents as text.
+/// Returns one key of a Secret as text.
 pub(crate) fn text(secret: &DynamicObject, file: &str) -> Result<String> {
     let contents: Value = secret.data["data"][file].clone();
     let bytes =

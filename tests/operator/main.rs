@@ -1,4 +1,4 @@
-//! The operator's process against a real API server, and a real broker where topics are concerned.
+//! Tests the operator process against a real API server, and against real brokers for topics and users.
 
 mod api;
 mod brokers;

@@ -1,4 +1,4 @@
-//! The operator as a process: killed, doubled, idle.
+//! Tests the operator process: restarts after a kill, leader election, and idle behaviour.
 
 use std::time::Duration;
 
@@ -18,48 +18,48 @@ const PATIENCE: Duration = Duration::from_secs(60);
 async fn an_operator_that_is_killed_resumes() -> Result<()> {
     const TOPICS: usize = 40;
     let broker = TestBroker::start()?;
-    let stage = Stage::new("killed").await?;
-    let mut operator = stage.operator(Some(&broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("killed").await?;
+    let mut operator = fixture.operator(Some(&broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     for index in 0..TOPICS {
         let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 2}});
-        stage.apply("KafkaTopic", &format!("topic-{index}"), topic).await?;
+        fixture.apply("KafkaTopic", &format!("topic-{index}"), topic).await?;
         if index % 10 == 5 {
             operator.kill();
-            operator = stage.operator(Some(&broker))?;
+            operator = fixture.operator(Some(&broker))?;
         }
     }
     for index in 0..TOPICS {
-        stage.await_ready("KafkaTopic", &format!("topic-{index}")).await;
+        fixture.await_ready("KafkaTopic", &format!("topic-{index}")).await;
     }
     let kafka = Admin::new([broker.bootstrap()], Options::default());
     let topics = kafka.list_topics().await?;
-    let made = topics.iter().filter(|(name, _)| name.starts_with("topic-"));
-    assert!(made.clone().all(|(_, topic)| topic.as_ref().is_ok_and(|topic| topic.partitions.len() == 2)));
-    assert_eq!(made.count(), TOPICS);
+    let created = topics.iter().filter(|(name, _)| name.starts_with("topic-"));
+    assert!(created.clone().all(|(_, topic)| topic.as_ref().is_ok_and(|topic| topic.partitions.len() == 2)));
+    assert_eq!(created.count(), TOPICS);
     Ok(())
 }
 
 #[tokio::test]
 async fn only_one_of_two_operators_works() -> Result<()> {
-    let stage = Stage::new("lease").await?;
-    let mut first = stage.standby("first", None)?;
+    let fixture = Stage::new("lease").await?;
+    let mut first = fixture.standby("first", None)?;
     first.line_with("leading", PATIENCE);
-    let mut second = stage.standby("second", None)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.await_object("StatefulSet", "demo-broker").await;
-    assert_eq!(stage.leader().await.as_deref(), Some("first"));
+    let mut second = fixture.standby("second", None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
+    assert_eq!(fixture.leader().await.as_deref(), Some("first"));
     assert!(!second.lines().iter().any(|line| line.contains("leading")));
 
-    assert!(first.terminate(PATIENCE).success(), "an orderly stop");
+    assert!(first.terminate(PATIENCE).success(), "a clean shutdown");
     second.line_with("leading", PATIENCE);
-    until("the second holds the Lease", || async { (stage.leader().await? == "second").then_some(()) }).await;
-    stage.delete("Service", "demo-bootstrap").await?;
-    stage.await_object("Service", "demo-bootstrap").await;
+    until("the second holds the Lease", || async { (fixture.leader().await? == "second").then_some(()) }).await;
+    fixture.delete("Service", "demo-bootstrap").await?;
+    fixture.await_object("Service", "demo-bootstrap").await;
 
-    // Without a word of farewell the third has to wait until the Lease has run out.
+    // A killed operator does not release the Lease, so the third must wait until it expires.
     second.kill();
-    let mut third = stage.standby("third", None)?;
+    let mut third = fixture.standby("third", None)?;
     third.line_with("leading", PATIENCE);
     Ok(())
 }
@@ -67,53 +67,53 @@ async fn only_one_of_two_operators_works() -> Result<()> {
 #[tokio::test]
 async fn a_steady_state_asks_for_nothing_but_the_lease() -> Result<()> {
     let broker = TestBroker::start()?;
-    let stage = Stage::new("steady").await?;
-    let mut operator = stage.operator(Some(&broker))?;
+    let fixture = Stage::new("steady").await?;
+    let mut operator = fixture.operator(Some(&broker))?;
     let mut cluster = small();
-    // Stored in another form than written, which must not look like drift.
+    // The API server normalises these quantities, which must not look like drift.
     cluster["spec"]["resources"] = json!({"requests": {"cpu": "0.05", "memory": "65536Ki"}});
-    stage.apply("KafkaCluster", "demo", cluster).await?;
-    stage.pretend_ready("demo-broker-0").await?;
-    // This one has certificates.
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    // This cluster has certificates.
     let secured = json!({"spec": {"brokers": 1, "storage": {"size": "1Gi"}}});
-    stage.apply("KafkaCluster", "secured", secured).await?;
-    stage.pretend_ready("secured-broker-0").await?;
-    stage.await_ready("KafkaCluster", "secured").await;
+    fixture.apply("KafkaCluster", "secured", secured).await?;
+    fixture.pretend_ready("secured-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "secured").await;
     for index in 0..10 {
         let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1, "config": {"retention.ms": 1000}}});
-        stage.apply("KafkaTopic", &format!("topic-{index}"), topic).await?;
-        stage.await_ready("KafkaTopic", &format!("topic-{index}")).await;
+        fixture.apply("KafkaTopic", &format!("topic-{index}"), topic).await?;
+        fixture.await_ready("KafkaTopic", &format!("topic-{index}")).await;
     }
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
-    stage.await_ready("KafkaCluster", "demo").await;
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
+    fixture.await_ready("KafkaCluster", "demo").await;
     let renewals = |requests: &[crate::control_plane::Request]| {
         requests.iter().filter(|request| request.resource == "leases").count()
     };
     let others = |requests: &[crate::control_plane::Request]| {
         requests.iter().filter(|request| request.resource != "leases").cloned().collect::<Vec<_>>()
     };
-    // What the last events led to is through after a renewal or two; then there is silence from one to the next, which
-    // is ten looks at Kafka.
+    // The work caused by the last events ends within two Lease renewals. After that, no other request may occur between renewals,
+    // which are ten drift checks apart.
     let await_renewals = |from: usize, count: usize| {
-        let stage = &stage;
+        let fixture = &fixture;
         async move {
-            let renewed = || async { (renewals(&stage.requests().ok()?) >= from + count).then_some(()) };
+            let renewed = || async { (renewals(&fixture.requests().ok()?) >= from + count).then_some(()) };
             until("the Lease is renewed", renewed).await;
         }
     };
-    await_renewals(renewals(&stage.requests()?), 2).await;
-    let before = stage.requests()?;
+    await_renewals(renewals(&fixture.requests()?), 2).await;
+    let before = fixture.requests()?;
     await_renewals(renewals(&before), 2).await;
-    let after = stage.requests()?;
+    let after = fixture.requests()?;
     assert_eq!(others(&after)[others(&before).len()..], [], "requests in a steady state");
     assert!(operator.terminate(PATIENCE).success());
 
-    // A new operator finds everything as it should be: it lists, it takes the Lease, and writes nothing else.
-    let before = stage.requests()?;
-    let _operator = stage.operator(Some(&broker))?;
+    // A new operator finds nothing to change: it lists objects and acquires the Lease, and writes nothing else.
+    let before = fixture.requests()?;
+    let _operator = fixture.operator(Some(&broker))?;
     await_renewals(renewals(&before), 5).await;
-    let all = stage.requests()?;
+    let all = fixture.requests()?;
     let writes: Vec<_> =
         others(&all[before.len()..]).into_iter().filter(|request| request.verb != "list").collect();
     let allowed = |request: &&crate::control_plane::Request| request.resource != "statefulsets";
@@ -121,54 +121,55 @@ async fn a_steady_state_asks_for_nothing_but_the_lease() -> Result<()> {
         writes.iter().filter(allowed).collect::<Vec<_>>(),
         Vec::<&crate::control_plane::Request>::new()
     );
-    // What the server normalised is applied once more, since its form is learned from the answer.
+    // An object that the server normalised is applied once more, because the operator learns the normalised form from the
+    // response.
     assert!(writes.len() <= 1, "{writes:?}");
     Ok(())
 }
 
-/// Kubernetes deletes a namespace once nothing in it has a finalizer.
+/// Kubernetes deletes a namespace only when no object in it has a finalizer.
 #[tokio::test]
 async fn a_namespace_can_go_after_its_last_operator() -> Result<()> {
     let broker = TestBroker::start()?;
-    let stage = Stage::new("farewell").await?;
+    let fixture = Stage::new("farewell").await?;
     let deployment = |replicas: i32| {
         let labels = json!({"app": "operator"});
         let pod =
             json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "a", "image": "a"}]}});
         json!({"spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": pod}})
     };
-    stage.apply_in(&stage.home(), "Deployment", "milena-operator", deployment(1)).await?;
-    let mut operator = stage.deployed_operator(&broker)?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    fixture.apply_in(&fixture.home(), "Deployment", "milena-operator", deployment(1)).await?;
+    let mut operator = fixture.deployed_operator(&broker)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
-    stage.apply("KafkaTopic", "orders", topic).await?;
-    stage.await_ready("KafkaTopic", "orders").await;
-    stage.apply("KafkaUser", "alice", user(json!([]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
-    let finalizers = async || stage.get("KafkaTopic", "orders").await.and_then(|it| it.metadata.finalizers);
+    fixture.apply("KafkaTopic", "orders", topic).await?;
+    fixture.await_ready("KafkaTopic", "orders").await;
+    fixture.apply("KafkaUser", "alice", user(json!([]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
+    let finalizers = async || fixture.get("KafkaTopic", "orders").await.and_then(|it| it.metadata.finalizers);
 
     assert!(operator.terminate(PATIENCE).success());
-    assert_eq!(finalizers().await.map(|all| all.len()), Some(1), "the next operator goes on");
-    let mut operator = stage.deployed_operator(&broker)?;
-    stage.apply_in(&stage.home(), "Deployment", "milena-operator", deployment(0)).await?;
+    assert_eq!(finalizers().await.map(|all| all.len()), Some(1), "the finalizer stays for the next operator");
+    let mut operator = fixture.deployed_operator(&broker)?;
+    fixture.apply_in(&fixture.home(), "Deployment", "milena-operator", deployment(0)).await?;
     assert!(operator.terminate(PATIENCE).success());
     assert_eq!(finalizers().await, None);
-    stage.delete_namespace().await?;
-    stage.await_namespace_gone().await;
+    fixture.delete_namespace().await?;
+    fixture.await_namespace_gone().await;
     Ok(())
 }
 
-/// Rights that somebody granted by hand for version 0.1.0 are enough for what that version did.
+/// Permissions that were granted manually for version 0.1.0 are enough for the features of that version.
 #[tokio::test]
 async fn an_operator_goes_on_without_the_rights_that_came_later() -> Result<()> {
     let broker = TestBroker::start()?;
-    let stage = Stage::new("rights").await?;
-    stage.revoke(&["secrets", "kafkausers", "kafkausers/status"]).await?;
-    let operator = stage.operator(Some(&broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("rights").await?;
+    fixture.revoke(&["secrets", "kafkausers", "kafkausers/status"]).await?;
+    let operator = fixture.operator(Some(&broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
-    stage.apply("KafkaTopic", "orders", topic).await?;
-    stage.await_ready("KafkaTopic", "orders").await;
+    fixture.apply("KafkaTopic", "orders", topic).await?;
+    fixture.await_ready("KafkaTopic", "orders").await;
     assert!(operator.lines().iter().any(|line| line.contains("KafkaUsers or Secrets cannot be watched")));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Clusters whose objects an earlier operator made.
+//! Tests clusters whose objects were created by an earlier operator version.
 
 use anyhow::Result;
 use kube::api::{Patch, PatchParams};
@@ -8,20 +8,20 @@ use serde_json::{Value, json};
 use crate::api::until;
 use crate::fixture::Stage;
 
-/// What the operator 0.1.0 made of a cluster `demo` of three brokers, with the UID `uid` in the namespace `ns`.
+/// The objects that operator 0.1.0 created for the three-broker cluster `demo`, with the UID `uid` in the namespace `ns`.
 const OBJECTS: &str = include_str!("released/0.1.0.json");
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 
-/// Makes the objects as the operator of that time did.
-pub(crate) async fn restore(stage: &Stage, uid: &str) -> Result<()> {
-    let namespace = &stage.namespace;
+/// Creates the objects as operator 0.1.0 did.
+pub(crate) async fn restore(fixture: &Stage, uid: &str) -> Result<()> {
+    let namespace = &fixture.namespace;
     let text = OBJECTS
         .replace("\"uid\": \"uid\"", &format!("\"uid\": \"{uid}\""))
         .replace("\"namespace\": \"ns\"", &format!("\"namespace\": \"{namespace}\""))
         .replace(".ns.svc", &format!(".{namespace}.svc"));
     for object in serde_json::from_str::<Vec<Value>>(&text)? {
         let (kind, name) = (object["kind"].as_str(), object["metadata"]["name"].as_str());
-        let api = stage.api(namespace, kind.unwrap_or_default());
+        let api = fixture.api(namespace, kind.unwrap_or_default());
         let params = PatchParams::apply("milena-operator").force();
         api.patch(name.unwrap_or_default(), &params, &Patch::Apply(&object)).await?;
     }
@@ -30,37 +30,37 @@ pub(crate) async fn restore(stage: &Stage, uid: &str) -> Result<()> {
 
 #[tokio::test]
 async fn a_cluster_of_version_0_1_0_is_taken_over_as_it_is() -> Result<()> {
-    let stage = Stage::new("released").await?;
+    let fixture = Stage::new("released").await?;
     let spec = json!({"brokers": 3, "image": "milena-broker:0.1.0", "storage": {"size": "1Gi"}});
-    let cluster = stage.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
-    restore(&stage, cluster.metadata.uid.as_deref().expect("a UID")).await?;
-    let claims = [0, 1, 2].map(|id| format!("data-demo-broker-{id}"));
-    for name in &claims {
-        let claim = stage.await_object("PersistentVolumeClaim", name).await;
-        assert!(claim.metadata.labels.unwrap_or_default().contains_key(INSTANCE_LABEL), "{name}");
+    let cluster = fixture.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
+    restore(&fixture, cluster.metadata.uid.as_deref().expect("a UID")).await?;
+    let pvcs = [0, 1, 2].map(|id| format!("data-demo-broker-{id}"));
+    for name in &pvcs {
+        let pvc = fixture.await_object("PersistentVolumeClaim", name).await;
+        assert!(pvc.metadata.labels.unwrap_or_default().contains_key(INSTANCE_LABEL), "{name}");
     }
-    let before = stage.await_object("StatefulSet", "demo-broker").await;
+    let before = fixture.await_object("StatefulSet", "demo-broker").await;
     let mut services = Vec::new();
     for name in ["demo-bootstrap", "demo-brokers", "demo-broker-0", "demo-broker-1", "demo-broker-2"] {
-        services.push((name, stage.await_object("Service", name).await.data["spec"].clone()));
+        services.push((name, fixture.await_object("Service", name).await.data["spec"].clone()));
     }
 
-    let _operator = stage.operator(None)?;
-    stage.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
-    for name in &claims {
-        until(&format!("Argo CD has no claim to {name}"), || async {
-            let claim = stage.get("PersistentVolumeClaim", name).await?;
-            (!claim.metadata.labels.unwrap_or_default().contains_key(INSTANCE_LABEL)).then_some(())
+    let _operator = fixture.operator(None)?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
+    for name in &pvcs {
+        until(&format!("the Argo CD label is removed from {name}"), || async {
+            let pvc = fixture.get("PersistentVolumeClaim", name).await?;
+            (!pvc.metadata.labels.unwrap_or_default().contains_key(INSTANCE_LABEL)).then_some(())
         })
         .await;
     }
-    let after = stage.await_object("StatefulSet", "demo-broker").await;
+    let after = fixture.await_object("StatefulSet", "demo-broker").await;
     assert_eq!(after.metadata.uid, before.metadata.uid);
     let templates = |set: &DynamicObject| set.data["spec"]["volumeClaimTemplates"].clone();
     assert_eq!(templates(&after), templates(&before));
     for (name, service) in services {
-        let now = stage.await_object("Service", name).await;
-        assert_eq!(now.data["spec"], service, "clients of {name} notice nothing");
+        let now = fixture.await_object("Service", name).await;
+        assert_eq!(now.data["spec"], service, "the Service {name} is unchanged");
     }
     Ok(())
 }

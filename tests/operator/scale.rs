@@ -1,5 +1,5 @@
-//! Many resources: all become ready, and cost no request once they are. The test prints what they cost, beside the same work
-//! without an operator; `make bench-operator` makes thousands.
+//! Tests that many resources all become ready, and then cause no further requests. The test prints their cost, next to that of
+//! the same work without an operator. `make bench-operator` runs it with thousands of resources.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::cluster::small;
 use crate::fixture::Stage;
 
-/// Requests of the test at a time.
+/// Maximum number of concurrent requests from the test.
 const AT_ONCE: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(600);
 
@@ -21,11 +21,11 @@ fn setting(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// Does `work` for each name, and yields how many were done in a second.
+/// Runs `work` for each name, and returns the rate per second.
 async fn rate<W: Future<Output = Result<()>>>(names: &[String], work: impl Fn(String) -> W) -> Result<f64> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     stream::iter(names.iter().cloned()).map(work).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
-    Ok(names.len() as f64 / began.elapsed().as_secs_f64())
+    Ok(names.len() as f64 / started_at.elapsed().as_secs_f64())
 }
 
 fn resident_mib(process: &Process) -> Result<f64> {
@@ -36,8 +36,8 @@ fn resident_mib(process: &Process) -> Result<f64> {
 }
 
 /// Waits until all resources of a kind are ready.
-async fn await_all(stage: &Stage, kind: &str, count: usize) -> Result<()> {
-    let api = stage.api(&stage.namespace, kind);
+async fn await_all(fixture: &Stage, kind: &str, count: usize) -> Result<()> {
+    let api = fixture.api(&fixture.namespace, kind);
     let deadline = Instant::now() + PATIENCE;
     loop {
         let objects = api.list(&ListParams::default()).await?.items;
@@ -50,29 +50,29 @@ async fn await_all(stage: &Stage, kind: &str, count: usize) -> Result<()> {
             return Ok(());
         }
         anyhow::ensure!(Instant::now() < deadline, "{ready} of {count} {kind}s are ready");
-        // Each look at all of them costs the API server as much as many changes.
+        // Poll slowly, because listing all objects costs the API server as much as many writes.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// Waits until the operator has asked the API server for nothing but its Lease for a while.
-async fn await_idle(stage: &Stage) -> Result<()> {
+/// Waits until the operator has sent no request for a while, apart from Lease renewals.
+async fn await_idle(fixture: &Stage) -> Result<()> {
     let idle = Duration::from_secs(setting("MILENA_SCALE_IDLE", 3) as u64);
-    let asked =
-        || Ok::<_, anyhow::Error>(stage.requests()?.iter().filter(|it| it.resource != "leases").count());
+    let request_count =
+        || Ok::<_, anyhow::Error>(fixture.requests()?.iter().filter(|it| it.resource != "leases").count());
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let before = asked()?;
-        // Nothing can be waited for: that nothing happens takes its time.
+        let before = request_count()?;
+        // The absence of requests can only be checked by waiting.
         tokio::time::sleep(idle).await;
-        if asked()? == before {
-            eprintln!("no request to the API server in {idle:?}, the Lease aside");
+        if request_count()? == before {
+            eprintln!("no request to the API server in {idle:?}, apart from the Lease");
             return Ok(());
         }
         anyhow::ensure!(
             Instant::now() < deadline,
-            "the operator never rests: {:?}",
-            stage.requests()?.last()
+            "the operator never becomes idle: {:?}",
+            fixture.requests()?.last()
         );
     }
 }
@@ -80,49 +80,49 @@ async fn await_idle(stage: &Stage) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_resources_cost_no_request_once_they_are_ready() -> Result<()> {
     let broker = TestBroker::start()?;
-    let stage = Stage::new("scale").await?;
-    let operator = stage.operator(Some(&broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.await_object("StatefulSet", "demo-broker").await;
+    let fixture = Stage::new("scale").await?;
+    let operator = fixture.operator(Some(&broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
     eprintln!("resident memory without topics: {:.1} MiB", resident_mib(&operator)?);
 
     let count = setting("MILENA_SCALE_TOPICS", 60);
     let names: Vec<_> = (0..count).map(|index| format!("topic-{index:05}")).collect();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
     let applied = rate(&names, |name| {
         let topic = topic.clone();
-        let stage = &stage;
-        async move { Ok(stage.apply("KafkaTopic", &name, topic).await.map(drop)?) }
+        let fixture = &fixture;
+        async move { Ok(fixture.apply("KafkaTopic", &name, topic).await.map(drop)?) }
     });
     let applied = applied.await?;
-    await_all(&stage, "KafkaTopic", count).await?;
-    let ready = count as f64 / began.elapsed().as_secs_f64();
+    await_all(&fixture, "KafkaTopic", count).await?;
+    let ready = count as f64 / started_at.elapsed().as_secs_f64();
     eprintln!("{count} KafkaTopics: applied {applied:.0} a second, ready {ready:.0} a second");
-    let api = stage.api(&stage.namespace, "KafkaTopic");
+    let api = fixture.api(&fixture.namespace, "KafkaTopic");
     let patched = rate(&names, |name| {
         let (api, patch) = (api.clone(), json!({"metadata": {"labels": {"round": "2"}}}));
         async move { Ok(api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)?) }
     });
     eprintln!("plain patches of the same objects: {:.0} a second", patched.await?);
-    await_idle(&stage).await?;
+    await_idle(&fixture).await?;
     eprintln!("resident memory with {count} topics: {:.1} MiB", resident_mib(&operator)?);
 
     let count = setting("MILENA_SCALE_CLUSTERS", 5);
     let names: Vec<_> = (0..count).map(|index| format!("cluster-{index:03}")).collect();
-    let began = Instant::now();
-    let made = rate(&names, |name| {
-        let stage = &stage;
+    let started_at = Instant::now();
+    let created = rate(&names, |name| {
+        let fixture = &fixture;
         async move {
-            stage.apply("KafkaCluster", &name, small()).await?;
-            stage.pretend_ready(&format!("{name}-broker-0")).await
+            fixture.apply("KafkaCluster", &name, small()).await?;
+            fixture.pretend_ready(&format!("{name}-broker-0")).await
         }
     });
-    made.await?;
-    stage.pretend_ready("demo-broker-0").await?;
-    await_all(&stage, "KafkaCluster", count + 1).await?;
-    eprintln!("{count} KafkaClusters ready after {:.1} s", began.elapsed().as_secs_f64());
-    await_idle(&stage).await?;
+    created.await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    await_all(&fixture, "KafkaCluster", count + 1).await?;
+    eprintln!("{count} KafkaClusters ready after {:.1} s", started_at.elapsed().as_secs_f64());
+    await_idle(&fixture).await?;
     eprintln!("resident memory with them, too: {:.1} MiB", resident_mib(&operator)?);
 
     Ok(())

@@ -1,4 +1,4 @@
-//! Users: what their Secrets let clients do, what is refused, and what stays because it came from elsewhere.
+//! Tests of KafkaUser: the access that its Secret gives clients, rejected manifests, and the preservation of unmanaged objects.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,16 +24,16 @@ const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 const ADMINISTRATORS: (&str, &str) = ("super.users", "User:ANONYMOUS");
 
-/// A broker where users log in at a second address; the first is for administrators alone.
+/// A broker with a second listener on which users authenticate. The first listener is only for administrators.
 struct Secured {
     broker: TestBroker,
     address: String,
-    /// Its keys, which it looks at again and again.
+    /// The broker's key files, which it rereads periodically.
     _files: Option<TempDir>,
 }
 
 impl Secured {
-    /// They log in by password.
+    /// Starts a broker on which users authenticate with a password.
     fn start() -> Result<Self> {
         Self::start_with("SASL_PLAINTEXT", &[AUTHORIZER, ADMINISTRATORS])
     }
@@ -48,7 +48,7 @@ impl Secured {
             ("advertised.listeners", &advertised),
             ("listener.security.protocol.map", &protocols),
             ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
-            // Apache Kafka wants to be told how it would log in itself.
+            // Apache Kafka requires a JAAS configuration for the listener.
             (
                 "listener.name.login.scram-sha-512.sasl.jaas.config",
                 "org.apache.kafka.common.security.scram.ScramLoginModule required;",
@@ -59,19 +59,19 @@ impl Secured {
         Ok(Self { broker, address, _files: None })
     }
 
-    /// A person's own look at the broker.
+    /// Returns an admin client that accesses the broker directly, without the operator.
     fn administrator(&self) -> Admin {
         let bootstrap = self.broker.bootstrap();
         Admin::new([bootstrap.clone()], Options::default()).with_address_override(Some(bootstrap))
     }
 
-    /// A client that is configured with a Secret, as a Java client would be.
+    /// Returns a client that is configured from a Secret, as a Java client would be.
     fn client(&self, secret: &Value) -> Result<Admin> {
-        let login = text(secret, "sasl.jaas.config").context("the Secret has a login")?;
+        let jaas_config = text(secret, "sasl.jaas.config").context("the Secret has a JAAS configuration")?;
         let key = |name: &str| match name {
             "security.protocol" => Some("SASL_PLAINTEXT".to_owned()),
             "sasl.mechanism" => Some("SCRAM-SHA-512".to_owned()),
-            "sasl.jaas.config" => Some(login.clone()),
+            "sasl.jaas.config" => Some(jaas_config.clone()),
             _ => None,
         };
         let options = Options { security: Security::read(&key)?, ..Options::default() };
@@ -79,7 +79,7 @@ impl Secured {
     }
 }
 
-/// A value of a Secret.
+/// Returns a value of a Secret as text.
 fn text(secret: &Value, key: &str) -> Option<String> {
     String::from_utf8(bytes(secret, key)?).ok()
 }
@@ -88,7 +88,7 @@ fn bytes(secret: &Value, key: &str) -> Option<Vec<u8>> {
     serde_json::from_value::<ByteString>(secret["data"][key].clone()).ok().map(|bytes| bytes.0)
 }
 
-/// A user of the cluster `demo` with a password and these rules.
+/// Builds a KafkaUser for the cluster `demo` with a password and these ACLs.
 pub(crate) fn user(acls: Value) -> Value {
     json!({"spec": {
         "clusterRef": {"name": "demo"},
@@ -97,7 +97,7 @@ pub(crate) fn user(acls: Value) -> Value {
     }})
 }
 
-/// Permission to create topics whose names begin so.
+/// Builds an ACL that allows creating topics whose names start with `prefix`.
 pub(crate) fn may_create(prefix: &str) -> Value {
     json!({"resource": {"type": "topic", "name": prefix, "patternType": "prefix"}, "operations": ["Create"]})
 }
@@ -114,7 +114,7 @@ fn rule(principal: &str, prefix: &str) -> AccessRule {
     }
 }
 
-/// Why a client may not create a topic, if it may not.
+/// Creates a topic. Returns the error code if the request is rejected.
 async fn create(client: &Admin, topic: &str) -> Result<Option<ErrorCode>> {
     let new = NewTopic {
         name: topic.to_owned(),
@@ -123,12 +123,12 @@ async fn create(client: &Admin, topic: &str) -> Result<Option<ErrorCode>> {
         configs: BTreeMap::new(),
     };
     let created =
-        client.create_topics(&[new], false).await?.remove(topic).context("an answer for the topic")?;
-    Ok(created.err().map(|refused| refused.code))
+        client.create_topics(&[new], false).await?.remove(topic).context("a result for the topic")?;
+    Ok(created.err().map(|rejected| rejected.code))
 }
 
-async fn secret(stage: &Stage, name: &str) -> Value {
-    stage.await_object("Secret", name).await.data
+async fn secret(fixture: &Stage, name: &str) -> Value {
+    fixture.await_object("Secret", name).await.data
 }
 
 async fn set_password(kafka: &Admin, name: &str, password: &str) -> Result<()> {
@@ -137,58 +137,58 @@ async fn set_password(kafka: &Admin, name: &str, password: &str) -> Result<()> {
         .alter_passwords(&BTreeMap::from([(name.to_owned(), change)]))
         .await?
         .remove(name)
-        .context("an answer")??;
+        .context("a result")??;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_user_logs_in_with_the_secret_and_may_do_what_the_spec_allows() -> Result<()> {
     let secured = Secured::start()?;
-    let stage = Stage::new("users").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("users").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
     let foreign = [rule("User:alice", "c-"), rule("User:bob", "b-")];
     kafka.create_access_rules(&foreign).await?;
 
-    stage.await_object("StatefulSet", "demo-broker").await;
-    let began = Instant::now();
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    let resource = stage.await_ready("KafkaUser", "alice").await;
-    eprintln!("a KafkaUser is made in {:?}", began.elapsed());
+    fixture.await_object("StatefulSet", "demo-broker").await;
+    let started_at = Instant::now();
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    let resource = fixture.await_ready("KafkaUser", "alice").await;
+    eprintln!("a KafkaUser is created in {:?}", started_at.elapsed());
     let status = &resource.data["status"];
     assert_eq!((&status["principal"], &status["secret"]), (&json!("User:alice"), &json!("alice")));
-    let first = secret(&stage, "alice").await;
+    let first = secret(&fixture, "alice").await;
     let client = secured.client(&first)?;
     assert_eq!(create(&client, "a-1").await?, None);
     assert_eq!(create(&client, "b-1").await?, Some(ErrorCode::TopicAuthorizationFailed));
 
-    let began = Instant::now();
-    stage.apply("KafkaUser", "alice", user(json!([may_create("b-")]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
-    eprintln!("changed in {:?}", began.elapsed());
-    assert_eq!(create(&client, "b-2").await?, None, "the change is in force when the resource is ready");
+    let started_at = Instant::now();
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("b-")]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
+    eprintln!("changed in {:?}", started_at.elapsed());
+    assert_eq!(create(&client, "b-2").await?, None, "the change is in effect when the resource is ready");
     assert_eq!(create(&client, "a-2").await?, Some(ErrorCode::TopicAuthorizationFailed));
-    assert_eq!(create(&client, "c-1").await?, None, "by a rule from elsewhere");
+    assert_eq!(create(&client, "c-1").await?, None, "allowed by an unmanaged ACL");
 
-    // A Secret that is deleted comes back, with another password.
-    stage.delete("Secret", "alice").await?;
+    // A deleted Secret is recreated with a new password.
+    fixture.delete("Secret", "alice").await?;
     let second = until("a new password", || async {
-        let secret = stage.get("Secret", "alice").await?.data;
+        let secret = fixture.get("Secret", "alice").await?.data;
         (text(&secret, "password") != text(&first, "password")).then_some(secret)
     })
     .await;
-    until("the new password is good", || async { create(&secured.client(&second).ok()?, "b-3").await.ok() })
+    until("the new password works", || async { create(&secured.client(&second).ok()?, "b-3").await.ok() })
         .await;
-    assert!(create(&secured.client(&first)?, "b-4").await.is_err(), "the old one is not");
+    assert!(create(&secured.client(&first)?, "b-4").await.is_err(), "the old password no longer works");
 
-    let began = Instant::now();
-    stage.delete("KafkaUser", "alice").await?;
-    stage.await_gone("KafkaUser", "alice").await;
-    eprintln!("deleted in {:?}", began.elapsed());
-    stage.await_gone("Secret", "alice").await;
+    let started_at = Instant::now();
+    fixture.delete("KafkaUser", "alice").await?;
+    fixture.await_gone("KafkaUser", "alice").await;
+    eprintln!("deleted in {:?}", started_at.elapsed());
+    fixture.await_gone("Secret", "alice").await;
     assert!(create(&secured.client(&second)?, "b-5").await.is_err());
-    assert_eq!(kafka.describe_access_rules().await?, foreign.into(), "what came from elsewhere stays");
+    assert_eq!(kafka.describe_access_rules().await?, foreign.into(), "unmanaged ACLs are kept");
     assert_eq!(kafka.describe_passwords(&["alice".to_owned()]).await?, BTreeMap::new());
     Ok(())
 }
@@ -196,57 +196,57 @@ async fn a_user_logs_in_with_the_secret_and_may_do_what_the_spec_allows() -> Res
 #[tokio::test]
 async fn a_password_can_come_from_another_secret() -> Result<()> {
     let secured = Secured::start()?;
-    let stage = Stage::new("passwords").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("passwords").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let mut user = user(json!([may_create("a-")]));
     user["spec"]["authentication"]["password"] =
         json!({"valueFrom": {"secretKeyRef": {"name": "given", "key": "alice"}}});
-    stage.apply("KafkaUser", "alice", user).await?;
-    let message = stage.await_condition("KafkaUser", "alice", ("Ready", "False", "PasswordMissing")).await;
+    fixture.apply("KafkaUser", "alice", user).await?;
+    let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "PasswordMissing")).await;
     assert_eq!(message, "authentication.password: waits for Secret given with the key alice");
 
     for password in ["fir\"st", "second"] {
-        stage.apply("Secret", "given", json!({"stringData": {"alice": password}})).await?;
+        fixture.apply("Secret", "given", json!({"stringData": {"alice": password}})).await?;
         let secret = until("the password arrives", || async {
-            let secret = stage.get("Secret", "alice").await?.data;
+            let secret = fixture.get("Secret", "alice").await?.data;
             (text(&secret, "password")? == password).then_some(secret)
         })
         .await;
-        until("it is good", || async { create(&secured.client(&secret).ok()?, password).await.ok() }).await;
-        stage.await_ready("KafkaUser", "alice").await;
+        until("the password works", || async { create(&secured.client(&secret).ok()?, password).await.ok() }).await;
+        fixture.await_ready("KafkaUser", "alice").await;
     }
-    stage.apply("Secret", "given", json!({"stringData": {"alice": "third\n"}})).await?;
-    let message = stage.await_condition("KafkaUser", "alice", ("Ready", "False", "InvalidPassword")).await;
+    fixture.apply("Secret", "given", json!({"stringData": {"alice": "third\n"}})).await?;
+    let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "InvalidPassword")).await;
     assert_eq!(message, "alice of Secret given: a password has no line breaks and other control characters");
-    let secret = secret(&stage, "alice").await;
-    assert!(create(&secured.client(&secret)?, "a-1").await?.is_none(), "the last good one goes on");
+    let secret = secret(&fixture, "alice").await;
+    assert!(create(&secured.client(&secret)?, "a-1").await?.is_none(), "the last valid password still works");
     Ok(())
 }
 
 #[tokio::test]
 async fn what_belongs_to_somebody_else_is_left_alone() -> Result<()> {
     let secured = Secured::start()?;
-    let stage = Stage::new("foreign").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("foreign").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
 
-    stage.apply("Secret", "alice", json!({"stringData": {"password": "mine"}})).await?;
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    stage.await_condition("KafkaUser", "alice", ("Ready", "False", "SecretExists")).await;
-    assert_eq!(text(&secret(&stage, "alice").await, "password").as_deref(), Some("mine"));
+    fixture.apply("Secret", "alice", json!({"stringData": {"password": "mine"}})).await?;
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "SecretExists")).await;
+    assert_eq!(text(&secret(&fixture, "alice").await, "password").as_deref(), Some("mine"));
     assert_eq!(kafka.describe_passwords(&["alice".to_owned()]).await?, BTreeMap::new());
-    stage.delete("Secret", "alice").await?;
-    stage.await_ready("KafkaUser", "alice").await;
+    fixture.delete("Secret", "alice").await?;
+    fixture.await_ready("KafkaUser", "alice").await;
 
     set_password(&kafka, "bob", "by hand").await?;
-    stage.apply("KafkaUser", "bob", user(json!([may_create("b-")]))).await?;
-    stage.await_condition("KafkaUser", "bob", ("Ready", "False", "PasswordExists")).await;
-    assert!(stage.get("Secret", "bob").await.is_none(), "a password that does not work helps nobody");
-    assert!(kafka.describe_access_rules().await?.contains(&rule("User:bob", "b-")), "the rest is done");
-    stage.delete("KafkaUser", "bob").await?;
-    stage.await_gone("KafkaUser", "bob").await;
+    fixture.apply("KafkaUser", "bob", user(json!([may_create("b-")]))).await?;
+    fixture.await_condition("KafkaUser", "bob", ("Ready", "False", "PasswordExists")).await;
+    assert!(fixture.get("Secret", "bob").await.is_none(), "no Secret is created for a password that would not work");
+    assert!(kafka.describe_access_rules().await?.contains(&rule("User:bob", "b-")), "the ACLs are still applied");
+    fixture.delete("KafkaUser", "bob").await?;
+    fixture.await_gone("KafkaUser", "bob").await;
     assert!(kafka.describe_passwords(&["bob".to_owned()]).await?.contains_key("bob"));
     assert!(!kafka.describe_access_rules().await?.contains(&rule("User:bob", "b-")));
     Ok(())
@@ -255,19 +255,19 @@ async fn what_belongs_to_somebody_else_is_left_alone() -> Result<()> {
 #[tokio::test]
 async fn what_changes_in_the_cluster_is_put_back() -> Result<()> {
     let secured = Secured::start()?;
-    let stage = Stage::new("drifting").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("drifting").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
-    let client = secured.client(&secret(&stage, "alice").await)?;
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
+    let client = secured.client(&secret(&fixture, "alice").await)?;
     assert_eq!(create(&client, "a-1").await?, None);
 
     set_password(&kafka, "alice", "by hand").await?;
     kafka.delete_access_rules(&[rule("User:alice", "a-")]).await?;
-    let secret = secret(&stage, "alice").await;
-    until("the password and the rule are back", || async {
+    let secret = secret(&fixture, "alice").await;
+    until("the password and the ACL are restored", || async {
         create(&secured.client(&secret).ok()?, "a-2").await.ok()?.is_none().then_some(())
     })
     .await;
@@ -277,60 +277,60 @@ async fn what_changes_in_the_cluster_is_put_back() -> Result<()> {
 #[tokio::test]
 async fn another_way_to_log_in_makes_another_user() -> Result<()> {
     let secured = Secured::start()?;
-    let stage = Stage::new("renamed").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("renamed").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
     let mut external = user(json!([may_create("a-")]));
     external["spec"]["authentication"] = json!({"type": "tls-external"});
-    stage.apply("KafkaUser", "alice", external).await?;
-    let resource = stage.await_ready("KafkaUser", "alice").await;
+    fixture.apply("KafkaUser", "alice", external).await?;
+    let resource = fixture.await_ready("KafkaUser", "alice").await;
     assert_eq!(resource.data["status"]["principal"], "User:CN=alice");
     assert_eq!(kafka.describe_access_rules().await?, [rule("User:CN=alice", "a-")].into());
     assert_eq!(kafka.describe_passwords(&["alice".to_owned()]).await?, BTreeMap::new());
-    stage.await_gone("Secret", "alice").await;
+    fixture.await_gone("Secret", "alice").await;
     Ok(())
 }
 
-/// What the operator makes for a cluster whose nodes speak TLS.
-async fn publish(stage: &Stage, authority: &Authority) -> Result<()> {
+/// Creates the CA Secrets that the operator would create for a cluster with TLS between its nodes.
+async fn publish(fixture: &Stage, ca: &Authority) -> Result<()> {
     let labels =
         json!({"app.kubernetes.io/managed-by": "milena-operator", "kafka.milena.dev/cluster": "demo"});
-    let trusted = json!({"ca.crt": authority.certificate});
-    let all = json!({"ca.crt": authority.certificate, "ca.key": authority.key()});
+    let trusted = json!({"ca.crt": ca.certificate});
+    let all = json!({"ca.crt": ca.certificate, "ca.key": ca.key()});
     for (name, data) in [("demo-ca-cert", trusted), ("demo-ca", all)] {
-        stage.apply("Secret", name, json!({"metadata": {"labels": labels}, "stringData": data})).await?;
+        fixture.apply("Secret", name, json!({"metadata": {"labels": labels}, "stringData": data})).await?;
     }
     Ok(())
 }
 
-/// A topic is made by a Java client with a mounted Secret, configured as `docs/security.md` says.
+/// Creates a topic with a Java client that uses a mounted Secret, configured as described in `docs/security.md`.
 fn create_in_java(secured: &Secured, secret: &Value, topic: &str) -> Result<String> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     for (file, _) in secret["data"].as_object().context("the Secret has data")? {
-        fs::write(folder.path().join(file), bytes(secret, file).context("bytes")?)?;
+        fs::write(dir.path().join(file), bytes(secret, file).context("bytes")?)?;
     }
     let documented = fs::read_to_string(paths::repository().join("docs/security.md"))?;
-    let examples = documented.split("## Users on Kubernetes").nth(1).context("a chapter of its own")?;
+    let examples = documented.split("## Users on Kubernetes").nth(1).context("the page has this section")?;
     let kind = if secret["data"]["user.p12"].is_string() { "protocol=SSL" } else { "protocol=SASL_SSL" };
     let properties = examples.split("```").find(|it| it.contains(kind)).context("an example of each kind")?;
     let properties =
-        properties.trim_start_matches("properties").replace("/etc/kafka", &folder.path().to_string_lossy());
-    let client = folder.path().join("client.properties");
+        properties.trim_start_matches("properties").replace("/etc/kafka", &dir.path().to_string_lossy());
+    let client = dir.path().join("client.properties");
     fs::write(&client, properties)?;
     let server = ["--bootstrap-server", &secured.address, "--command-config", &client.to_string_lossy()];
     let create = ["--create", "--partitions", "1", "--topic", topic];
     java::tool("org.apache.kafka.tools.TopicCommand", &[&server[..], &create].concat())
 }
 
-/// A broker where users log in over TLS.
-fn encrypted(authority: &Authority, protocol: &str) -> Result<Secured> {
-    let folder = tempfile::tempdir()?;
-    let issued = authority.issue("broker", &["127.0.0.1"])?;
-    let keys = issued.key_store(folder.path(), "broker.pem", Format::Pem)?;
-    let trusted = authority.trust_store(folder.path(), Format::Pem)?;
+/// Starts a broker on which users authenticate over TLS.
+fn encrypted(ca: &Authority, protocol: &str) -> Result<Secured> {
+    let dir = tempfile::tempdir()?;
+    let issued = ca.issue("broker", &["127.0.0.1"])?;
+    let keys = issued.key_store(dir.path(), "broker.pem", Format::Pem)?;
+    let trusted = ca.trust_store(dir.path(), Format::Pem)?;
     let tls = [
         AUTHORIZER,
         ADMINISTRATORS,
@@ -340,42 +340,42 @@ fn encrypted(authority: &Authority, protocol: &str) -> Result<Secured> {
         ("ssl.truststore.location", &trusted.to_string_lossy()),
         ("listener.name.login.ssl.client.auth", if protocol == "SSL" { "required" } else { "none" }),
     ];
-    Ok(Secured { _files: Some(folder), ..Secured::start_with(protocol, &tls)? })
+    Ok(Secured { _files: Some(dir), ..Secured::start_with(protocol, &tls)? })
 }
 
 #[tokio::test]
 async fn a_user_logs_in_with_the_certificate_in_the_secret() -> Result<()> {
-    let authority = Authority::new("demo")?;
-    let secured = encrypted(&authority, "SSL")?;
-    let stage = Stage::new("certificates").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    // Its authority is the test's.
-    stage.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
+    let ca = Authority::new("demo")?;
+    let secured = encrypted(&ca, "SSL")?;
+    let fixture = Stage::new("certificates").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    // The test provides the cluster's CA.
+    fixture.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
     let mut user = user(json!([may_create("a-")]));
     user["spec"]["authentication"] = json!({"type": "tls", "validityDays": 40});
-    stage.apply("KafkaUser", "alice", user.clone()).await?;
-    stage.await_condition("KafkaUser", "alice", ("Ready", "False", "NoAuthority")).await;
-    publish(&stage, &authority).await?;
-    let resource = stage.await_ready("KafkaUser", "alice").await;
+    fixture.apply("KafkaUser", "alice", user.clone()).await?;
+    fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "NoAuthority")).await;
+    publish(&fixture, &ca).await?;
+    let resource = fixture.await_ready("KafkaUser", "alice").await;
     assert_eq!(resource.data["status"]["principal"], "User:CN=alice");
 
-    let first = secret(&stage, "alice").await;
+    let first = secret(&fixture, "alice").await;
     create_in_java(&secured, &first, "a-1")?;
-    let refused = create_in_java(&secured, &first, "b-1").expect_err("no rule allows it");
-    assert!(format!("{refused:#}").contains("Authorization failed"), "{refused:#}");
+    let rejected = create_in_java(&secured, &first, "b-1").expect_err("no ACL allows it");
+    assert!(format!("{rejected:#}").contains("Authorization failed"), "{rejected:#}");
 
-    // In 40 days it ends, and now it shall be replaced 50 days before.
+    // The certificate expires in 40 days, and the new spec requires renewal 50 days before expiry.
     user["spec"]["authentication"] = json!({"type": "tls", "validityDays": 100, "renewalDays": 50});
-    stage.apply("KafkaUser", "alice", user).await?;
+    fixture.apply("KafkaUser", "alice", user).await?;
     let changed = async |before: &Value| {
         until("another certificate", || async {
-            let secret = stage.get("Secret", "alice").await?.data;
+            let secret = fixture.get("Secret", "alice").await?.data;
             (bytes(&secret, "user.crt") != bytes(before, "user.crt")).then_some(secret)
         })
         .await
     };
     let second = changed(&first).await;
-    publish(&stage, &Authority::new("next")?).await?;
+    publish(&fixture, &Authority::new("next")?).await?;
     let third = changed(&second).await;
     assert_ne!(bytes(&third, "ca.crt"), bytes(&first, "ca.crt"));
     Ok(())
@@ -383,46 +383,46 @@ async fn a_user_logs_in_with_the_certificate_in_the_secret() -> Result<()> {
 
 #[tokio::test]
 async fn a_java_client_logs_in_with_the_password_in_the_secret() -> Result<()> {
-    let authority = Authority::new("demo")?;
-    let secured = encrypted(&authority, "SASL_SSL")?;
-    let stage = Stage::new("java").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    publish(&stage, &authority).await?;
-    // Its authority is the test's.
-    stage.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
-    let secret = secret(&stage, "alice").await;
+    let ca = Authority::new("demo")?;
+    let secured = encrypted(&ca, "SASL_SSL")?;
+    let fixture = Stage::new("java").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    publish(&fixture, &ca).await?;
+    // The test provides the cluster's CA.
+    fixture.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
+    let secret = secret(&fixture, "alice").await;
     create_in_java(&secured, &secret, "a-1")?;
-    let refused = create_in_java(&secured, &secret, "b-1").expect_err("no rule allows it");
-    assert!(format!("{refused:#}").contains("Authorization failed"), "{refused:#}");
+    let rejected = create_in_java(&secured, &secret, "b-1").expect_err("no ACL allows it");
+    assert!(format!("{rejected:#}").contains("Authorization failed"), "{rejected:#}");
     Ok(())
 }
 
 #[tokio::test]
 async fn a_cluster_without_access_control_says_so_and_has_the_rest() -> Result<()> {
     let secured = Secured::start_with("SASL_PLAINTEXT", &[])?;
-    let stage = Stage::new("open").await?;
-    let _operator = stage.operator(Some(&secured.broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
-    stage.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
-    stage.await_ready("KafkaUser", "alice").await;
+    let fixture = Stage::new("open").await?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
     let message =
-        stage.await_condition("KafkaUser", "alice", ("Degraded", "True", "AccessControlDisabled")).await;
+        fixture.await_condition("KafkaUser", "alice", ("Degraded", "True", "AccessControlDisabled")).await;
     assert!(message.starts_with("authorization: the cluster has no access control"), "{message}");
-    let client = secured.client(&secret(&stage, "alice").await)?;
+    let client = secured.client(&secret(&fixture, "alice").await)?;
     assert_eq!(create(&client, "b-1").await?, None);
-    stage.delete("KafkaUser", "alice").await?;
-    stage.await_gone("KafkaUser", "alice").await;
+    fixture.delete("KafkaUser", "alice").await?;
+    fixture.await_gone("KafkaUser", "alice").await;
     Ok(())
 }
 
 #[tokio::test]
 async fn quotas_are_set_changed_and_taken_back() -> Result<()> {
     let broker = TestBroker::start_with(Flavor::Kafka, &[])?;
-    let stage = Stage::new("quotas").await?;
-    let _operator = stage.operator(Some(&broker))?;
-    stage.apply("KafkaCluster", "demo", small()).await?;
+    let fixture = Stage::new("quotas").await?;
+    let _operator = fixture.operator(Some(&broker))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = Admin::new([broker.bootstrap()], Options::default());
     let by_hand = BTreeMap::from([("request_percentage".to_owned(), Some(50.0))]);
     kafka.alter_user_quotas(&BTreeMap::from([("CN=alice".to_owned(), by_hand)])).await?;
@@ -440,8 +440,8 @@ async fn quotas_are_set_changed_and_taken_back() -> Result<()> {
         (Some(json!({"producerByteRate": 2000})), &[(written, 2000.0)]),
         (None, &[]),
     ] {
-        stage.apply("KafkaUser", "alice", with(quotas)).await?;
-        stage.await_ready("KafkaUser", "alice").await;
+        fixture.apply("KafkaUser", "alice", with(quotas)).await?;
+        fixture.await_ready("KafkaUser", "alice").await;
         let expected = expected.iter().chain(&[("request_percentage", 50.0)]);
         let expected: Quotas = expected.map(|(key, value)| ((*key).to_owned(), *value)).collect();
         until(&format!("{expected:?}"), || async {
@@ -449,11 +449,11 @@ async fn quotas_are_set_changed_and_taken_back() -> Result<()> {
         })
         .await;
     }
-    stage.apply("KafkaUser", "alice", with(Some(json!({"requestPercentage": 1})))).await?;
-    let message = stage.await_condition("KafkaUser", "alice", ("Ready", "False", "QuotaExists")).await;
+    fixture.apply("KafkaUser", "alice", with(Some(json!({"requestPercentage": 1})))).await?;
+    let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "QuotaExists")).await;
     assert!(message.contains("the cluster has request_percentage=50 for CN=alice"), "{message}");
-    stage.delete("KafkaUser", "alice").await?;
-    stage.await_gone("KafkaUser", "alice").await;
+    fixture.delete("KafkaUser", "alice").await?;
+    fixture.await_gone("KafkaUser", "alice").await;
     let left = Quotas::from([("request_percentage".to_owned(), 50.0)]);
     assert_eq!(kafka.describe_user_quotas().await?, BTreeMap::from([("CN=alice".to_owned(), left)]));
     Ok(())
@@ -461,16 +461,16 @@ async fn quotas_are_set_changed_and_taken_back() -> Result<()> {
 
 #[tokio::test]
 async fn manifests_that_cannot_work_are_refused_by_field() -> Result<()> {
-    let stage = Stage::new("manifests").await?;
+    let fixture = Stage::new("manifests").await?;
     let with = |field: &str, value: Value| {
         let mut user = user(json!([]));
         user["spec"][field] = value;
         user
     };
     let acl = |acl: Value| with("authorization", json!({"type": "simple", "acls": [acl]}));
-    let login = |value: Value| with("authentication", value);
+    let authentication = |value: Value| with("authentication", value);
     let topic = json!({"type": "topic", "name": "a"});
-    for (manifest, told) in [
+    for (manifest, message) in [
         (
             acl(json!({"resource": {"type": "topic"}, "operations": ["Read"]})),
             "acls[].resource.name is missing",
@@ -485,11 +485,11 @@ async fn manifests_that_cannot_work_are_refused_by_field() -> Result<()> {
             acl(json!({"resource": topic, "operations": ["Read"], "host": "example.org"})),
             "must be an IP address",
         ),
-        (login(json!({"type": "plain"})), "Unsupported value: \"plain\""),
-        (login(json!({"type": "scram-sha-512", "validityDays": 3})), "belong to type tls"),
-        (login(json!({"type": "tls", "validityDays": 20})), "must be less than validityDays"),
+        (authentication(json!({"type": "plain"})), "Unsupported value: \"plain\""),
+        (authentication(json!({"type": "scram-sha-512", "validityDays": 3})), "belong to type tls"),
+        (authentication(json!({"type": "tls", "validityDays": 20})), "must be less than validityDays"),
         (
-            login(
+            authentication(
                 json!({"type": "tls-external", "password": {"valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}}),
             ),
             "authentication.password belongs to type scram-sha-512",
@@ -497,13 +497,13 @@ async fn manifests_that_cannot_work_are_refused_by_field() -> Result<()> {
         (with("quotas", json!({"producerByteRate": 0})), "producerByteRate"),
         (with("quotas", json!({"requestPercentage": 0})), "requestPercentage must be more than 0"),
     ] {
-        let refusal = stage.apply("KafkaUser", "alice", manifest.clone()).await.expect_err(told).to_string();
-        assert!(refusal.contains(told), "{manifest}: {refusal}");
+        let rejection = fixture.apply("KafkaUser", "alice", manifest.clone()).await.expect_err(message).to_string();
+        assert!(rejection.contains(message), "{manifest}: {rejection}");
     }
-    stage.apply("KafkaUser", "alice", user(json!([]))).await?;
+    fixture.apply("KafkaUser", "alice", user(json!([]))).await?;
     let mut elsewhere = user(json!([]));
     elsewhere["spec"]["clusterRef"]["name"] = json!("other");
-    let refusal = stage.apply("KafkaUser", "alice", elsewhere).await.expect_err("immutable").to_string();
-    assert!(refusal.contains("clusterRef is immutable"), "{refusal}");
+    let rejection = fixture.apply("KafkaUser", "alice", elsewhere).await.expect_err("immutable").to_string();
+    assert!(rejection.contains("clusterRef is immutable"), "{rejection}");
     Ok(())
 }

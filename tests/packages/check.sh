@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the packages into empty folders and does the main job with what is installed: a broker, a topic, a record.
+# Installs the packages into empty directories and smoke-tests each: starts a broker, creates a topic, sends a record.
 # Usage: check.sh BINARY, where BINARY is the program `milena`
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -9,7 +9,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 "$here/../../packaging/linux/build.sh" "$binary" "$work/packages"
 
-# In a network of its own, where the ports of the configuration are free. `$at` runs a command where the package is installed.
+# Runs in a separate network namespace, where the configured ports are free. `$at` runs a command in the installation.
 main_job() {
   local log=$work/log status=0
   ip link set lo up
@@ -36,17 +36,17 @@ unshare --net bash -euo pipefail -c 'main_job kafka-server-start.sh config/serve
 
 echo "packages: the first page of the documentation"
 page=$(sed -n '/^## A first record/,/^## /p' "$here/../../README.md" | sed -n '/^```console/,/^```/p' | sed '1d;$d')
-# The program is there already. The broker writes its log between the results.
+# Skips the install step because the binary exists. The broker's log is interleaved with the command output.
 commands=$(sed -n 's/^\$ //p' <<< "$page" | grep -v '^cargo install')
 (cd "$work" && PATH=$work/bin:$PATH && mkdir bin && ln -s "$binary" bin/milena \
   && unshare --net bash -mc "ip link set lo up; $commands") > "$work/log" 2>&1 || { cat "$work/log" >&2; exit 1; }
 grep -v '^\$ ' <<< "$page" | while read -r line; do
-  grep -qxF "$line" "$work/log" || { echo "README.md promises '$line':"; cat "$work/log"; exit 1; } >&2
+  grep -qxF "$line" "$work/log" || { echo "the output lacks the README.md line '$line':"; cat "$work/log"; exit 1; } >&2
 done
 
 echo "packages: the Debian package"
 cd "$work"
-# What `Depends` names, and nothing else.
+# The root file system contains only the packages in `Depends`.
 "$here/../../hack/kubernetes/rootfs.sh" "$work/root" 1000 "$binary=/unused"
 rm "$work/root/unused"
 dpkg-deb -x "$work"/packages/*.deb "$work/root"

@@ -1,4 +1,4 @@
-//! What the directories of a quorum say: who has which offsets, and whether snapshots and logs tell the same.
+//! Inspects the metadata directories of a quorum: the offsets of each node, and whether snapshots and logs agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,7 +22,7 @@ fn folder(cluster: &TestCluster, id: i32) -> PathBuf {
     cluster.node(id).folder().join("data").join("__cluster_metadata-0")
 }
 
-/// Files that end so, by the offset their names begin with.
+/// Returns the files whose names end with `suffix`, keyed by the offset in the name.
 fn files(cluster: &TestCluster, id: i32, suffix: &str) -> BTreeMap<i64, PathBuf> {
     let entries = fs::read_dir(folder(cluster, id)).unwrap().flatten().map(|entry| entry.path());
     let numbered = entries.filter_map(|path| {
@@ -33,14 +33,14 @@ fn files(cluster: &TestCluster, id: i32, suffix: &str) -> BTreeMap<i64, PathBuf>
     numbered.collect()
 }
 
-/// The offset that the newest snapshot of a node covers.
+/// Returns the end offset of the node's newest snapshot.
 pub(crate) fn newest_snapshot(cluster: &TestCluster, id: i32) -> i64 {
     files(cluster, id, ".checkpoint").keys().next_back().copied().unwrap_or(0)
 }
 
-/// Waits until the log of `leader` begins after `offset`: whoever is at it must fetch a snapshot.
+/// Waits until the log of `leader` starts after `offset`, so that a follower at `offset` must fetch a snapshot.
 pub(crate) fn await_log_start_beyond(cluster: &TestCluster, leader: i32, offset: i64) {
-    eventually("a log that begins later", PATIENCE, || {
+    eventually("a higher log start offset", PATIENCE, || {
         let oldest = files(cluster, leader, ".checkpoint").keys().next().copied().unwrap_or(0);
         (oldest > offset).then_some(())
     });
@@ -49,21 +49,21 @@ pub(crate) fn await_log_start_beyond(cluster: &TestCluster, leader: i32, offset:
 fn quorum(cluster: &TestCluster) -> Option<ResponsePartitionData> {
     let partitions = vec![RequestPartitionData { partition_index: 0 }];
     let topics = vec![RequestTopicData { topic_name: "__cluster_metadata".into(), partitions }];
-    let answer = cluster.node(BROKERS[1]).ask(2, &DescribeQuorumRequest { topics }).ok()?;
-    answer.topics.into_iter().next()?.partitions.into_iter().next().filter(|led| led.error_code == 0)
+    let response = cluster.node(BROKERS[1]).ask(2, &DescribeQuorumRequest { topics }).ok()?;
+    response.topics.into_iter().next()?.partitions.into_iter().next().filter(|led| led.error_code == 0)
 }
 
-/// Waits until the voter `id` has what was committed when this was called.
+/// Waits until voter `id` reaches the high watermark from the time of the call.
 pub(crate) fn await_caught_up(cluster: &TestCluster, _leader: i32, id: i32) {
-    let wanted = eventually("the state of the quorum", PATIENCE, || quorum(cluster)).high_watermark;
-    eventually(&format!("node {id} at offset {wanted}"), PATIENCE, || {
+    let high_watermark = eventually("the state of the quorum", PATIENCE, || quorum(cluster)).high_watermark;
+    eventually(&format!("node {id} at offset {high_watermark}"), PATIENCE, || {
         let state = quorum(cluster)?;
         let voter = state.current_voters.iter().find(|voter| voter.replica_id == id)?;
-        (voter.log_end_offset >= wanted).then_some(())
+        (voter.log_end_offset >= high_watermark).then_some(())
     });
 }
 
-/// The epochs of the batches that the logs still hold.
+/// Returns the leader epochs of the batches in the log of node 1.
 pub(crate) fn leaders(cluster: &TestCluster) -> BTreeSet<i32> {
     log_batches(cluster, 1).iter().map(|batch| batch.header().leader_epoch.0).collect()
 }
@@ -83,7 +83,7 @@ fn records(batch: &RecordBatch) -> Vec<MetadataRecord> {
     batch.records().unwrap().map(decode).collect()
 }
 
-/// The image that a snapshot of everything below `offset` holds.
+/// Loads the snapshot at `path`, which covers all records below `offset`.
 fn load(path: &PathBuf, offset: i64) -> MetadataLoader {
     let mut loader = MetadataLoader::default();
     for batch in batches(Bytes::from(fs::read(path).unwrap())) {
@@ -95,8 +95,8 @@ fn load(path: &PathBuf, offset: i64) -> MetadataLoader {
     loader
 }
 
-/// Every image that a log holds between its oldest snapshot and its end, at `offsets`. A node that is killed while it
-/// cuts its log can leave a snapshot from before the cut; nothing leads from there to the log.
+/// Replays a node's log from its oldest usable snapshot and returns the images at `offsets`. A node that is killed while
+/// it trims its log can leave a snapshot from before the log start. Such a snapshot is skipped, because a gap follows it.
 fn images(cluster: &TestCluster, id: i32, offsets: &BTreeSet<i64>) -> BTreeMap<i64, MetadataImage> {
     let snapshots = files(cluster, id, ".checkpoint");
     let batches = log_batches(cluster, id);
@@ -122,7 +122,7 @@ fn images(cluster: &TestCluster, id: i32, offsets: &BTreeSet<i64>) -> BTreeMap<i
     found
 }
 
-/// Holds every snapshot against what the logs of all say at its offset, and the logs against each other.
+/// Compares every snapshot with the images replayed from the other nodes' logs, and compares the logs with each other.
 pub(crate) fn compare(cluster: &TestCluster, ids: &[i32]) {
     let snapshots: Vec<_> = ids.iter().map(|id| files(cluster, *id, ".checkpoint")).collect();
     let offsets = snapshots.iter().flat_map(|files| files.keys().copied()).collect();
@@ -142,7 +142,7 @@ pub(crate) fn compare(cluster: &TestCluster, ids: &[i32]) {
             }
         }
     }
-    assert!(compared > 0, "no snapshot lies in the log of another");
+    assert!(compared > 0, "no snapshot offset is covered by the log of another node");
     eprintln!("{compared} images compared, record by record");
     let mut bytes: BTreeMap<i64, (i32, Bytes)> = BTreeMap::new();
     for id in ids {
@@ -154,7 +154,7 @@ pub(crate) fn compare(cluster: &TestCluster, ids: &[i32]) {
     }
 }
 
-/// Apache Kafka keeps features and listeners in an order of its own.
+/// Sorts features and listeners, because Apache Kafka orders them differently.
 fn in_order(mut record: MetadataRecord) -> MetadataRecord {
     match &mut record {
         MetadataRecord::RegisterControllerRecord(record) => {

@@ -1,9 +1,9 @@
-//! The metadata quorum with controllers of Apache Kafka and ours side by side: the conformance of the consensus.
+//! Conformance tests for the metadata quorum, with Apache Kafka and Milena controllers in the same cluster.
 //!
-//! Whoever leads, the others follow: elections, changes, snapshots and restarts go in every direction, brokers of both
-//! register with controllers of both, and every snapshot that either wrote says what the log says, read by the other.
+//! Each implementation must follow a leader of the other through elections, changes, snapshots and restarts. Brokers of
+//! both register with controllers of both, and every snapshot must match the image replayed from the other nodes' logs.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use milena_tests::{Flavor, eventually};
 
 mod images;
 
-/// How long anything may take on a busy machine.
+/// Timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// Snapshots come often, and what they cover is soon forgotten.
+/// Makes snapshots frequent and deletes the log that they cover soon afterwards.
 const SETTINGS: &[(&str, &str)] = &[
     ("metadata.log.max.record.bytes.between.snapshots", "2000"),
     ("metadata.max.retention.bytes", "1000"),
@@ -26,7 +26,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("internal.metadata.delete.delay.millis", "5000"),
     ("metadata.log.max.snapshot.interval.ms", "2000"),
 ];
-/// The broker of Apache Kafka, and ours.
+/// Node IDs of the Apache Kafka broker and the Milena broker.
 const BROKERS: [i32; 2] = [4, 5];
 
 fn create(cluster: &TestCluster, broker: i32, name: &str) {
@@ -38,9 +38,9 @@ fn create(cluster: &TestCluster, broker: i32, name: &str) {
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, validate_only: false };
     eventually(&format!("topic {name} by broker {broker}"), PATIENCE, || {
-        let answer = cluster.node(broker).ask(7, &request).ok()?;
-        let code = answer.topics.first()?.error_code;
-        // TOPIC_ALREADY_EXISTS: an earlier try was carried out.
+        let response = cluster.node(broker).ask(7, &request).ok()?;
+        let code = response.topics.first()?.error_code;
+        // TOPIC_ALREADY_EXISTS: an earlier attempt succeeded.
         [0, 36].contains(&code).then_some(())
     });
     for broker in BROKERS {
@@ -52,7 +52,7 @@ fn create(cluster: &TestCluster, broker: i32, name: &str) {
     }
 }
 
-/// The leader, once it is not `former`.
+/// Waits for a leader other than `former` and returns its ID.
 fn leader(cluster: &TestCluster, former: Option<i32>) -> i32 {
     eventually("another active controller", PATIENCE, || {
         let leader = cluster.controller(&[]);
@@ -60,7 +60,7 @@ fn leader(cluster: &TestCluster, former: Option<i32>) -> i32 {
     })
 }
 
-/// Two brokers, and three controllers of these flavors.
+/// Runs the scenario with two brokers and three controllers of the given flavors.
 fn live(controllers: [Flavor; 3]) {
     let mut nodes: Vec<_> = controllers.iter().map(|flavor| (Role::Controller, *flavor)).collect();
     nodes.extend([(Role::Broker, Flavor::Kafka), (Role::Broker, Flavor::Milena)]);
@@ -69,12 +69,12 @@ fn live(controllers: [Flavor; 3]) {
     BROKERS.iter().for_each(|id| cluster.await_brokers(*id, &BROKERS));
     BROKERS.iter().for_each(|id| create(&cluster, *id, &format!("first-by-{id}")));
 
-    // Everybody leads, ends in order or at once, and comes back.
+    // Each controller becomes leader, is shut down cleanly or killed, and restarts.
     let mut led: BTreeMap<i32, u32> = BTreeMap::new();
     let mut turn = 0;
     while led.len() < 3 {
         turn += 1;
-        assert!(turn < 40, "not everybody leads: {led:?}");
+        assert!(turn < 40, "not every controller became leader: {led:?}");
         let current = leader(&cluster, None);
         *led.entry(current).or_default() += 1;
         create(&cluster, BROKERS[turn % 2], &format!("led-by-{current}-{turn}"));
@@ -89,7 +89,7 @@ fn live(controllers: [Flavor; 3]) {
         images::await_caught_up(&cluster, next, current);
     }
 
-    // A follower that misses more than the log still has fetches a snapshot, from a leader of either flavor.
+    // A follower behind the leader's log start offset fetches a snapshot, from a leader of either flavor.
     for id in [1, 2, 3] {
         if leader(&cluster, None) == id {
             cluster.stop(id);

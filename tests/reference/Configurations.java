@@ -1,16 +1,16 @@
-// Prints what Apache Kafka says of its configuration keys: type, default, range, and which of many values it takes.
+// Records how Apache Kafka describes and validates its config keys: type, default, range, and which sample values it accepts.
 //
 // usage: java -cp 'LIBS/*' Configurations.java FILE
 //
-// FILE gets one line a key, with tabs between the fields: kind of resource (broker, topic, group, client-metrics), name,
-// type, default, range, how it may be updated, the verdicts, and the values that were tried. A verdict is a word of one
-// letter a value, `+` for taken and `-` for refused. A broker key has three words: in the file that a broker starts from,
-// set for one running broker, set for all of them. The others have one. Lines of the kind `together` have several keys and
-// values of one file in place of the name: `log.retention.ms=0 log.retention.hours=1`.
+// FILE receives one line per key with tab-separated fields: resource kind (broker, topic, group, client-metrics), name, type,
+// default, range, update mode, verdicts, and the tested values. A verdict string has one character per value: `+` for
+// accepted and `-` for rejected. A broker key has three verdict strings: in the startup file, set dynamically for one broker,
+// and set for all brokers. Other keys have one. Lines of kind `together` replace the name with several settings that were
+// tested in the same file: `log.retention.ms=0 log.retention.hours=1`.
 //
-// A start is judged by what Kafka does with a file before it opens a socket: KafkaConfig, then LogConfig as its LogManager
-// makes it. Changes are judged by a broker that runs in this process and is asked to validate them only. Each value is
-// tried by itself, over the settings of BASE.
+// Startup validation runs the checks that Kafka makes before it opens a socket: KafkaConfig, then LogConfig as LogManager
+// builds it. Dynamic changes are sent with validateOnly to a broker that runs in this process. Each value is tested
+// separately, on top of the base settings.
 
 import java.io.OutputStream;
 import java.io.PrintStream;
@@ -56,10 +56,10 @@ import org.apache.kafka.storage.internals.log.LogConfig;
 
 public class Configurations {
     static final String TOPIC = "truck_gps";
-    /** Requests under way at a time. */
+    /** Maximum number of requests in flight. */
     static final int WINDOW = 200;
 
-    /** Words that lie beside or beyond every number. */
+    /** Boundary values and malformed numbers, tested for every numeric key. */
     static final List<String> NUMBERS = List.of("", " ", "x", "-2147483649", "-2", "-1", "0", "1", "2", "3", " 7 ", "+7", "007",
         "1.5", "1e3", "0x10", "1k", "1_000", "32767", "32768", "2147483647", "2147483648", "9223372036854775807",
         "9223372036854775808");
@@ -67,7 +67,7 @@ public class Configurations {
     static final List<String> BOOLEANS = List.of("", "true", "false", "TRUE", "False", " true ", "yes", "1", "0", "on");
     static final List<String> TEXTS = List.of("", " ", "x", "0", " x ", "x,y");
     static final List<String> LISTS = List.of("", " ", ",", "x", "x,", ",x", "x,,y", "x,x", "x,y", " x , y ");
-    /** What only one key can have. */
+    /** Additional values for specific keys. */
     static final Map<String, List<String>> OWN = Map.of(
         "listeners", List.of("PLAINTEXT://:1,CONTROLLER://:2", "PLAINTEXT://:1,CONTROLLER://:1", "PLAINTEXT://:1",
             "PLAINTEXT://:1,PLAINTEXT://:2,CONTROLLER://:3", "plaintext://:1,CONTROLLER://:2", "X://:1,CONTROLLER://:2",
@@ -87,7 +87,7 @@ public class Configurations {
         "controller.quorum.bootstrap.servers", List.of("localhost:1", "localhost", "localhost:1,localhost:2", "localhost:x"),
         "controller.listener.names", List.of("CONTROLLER", "controller", "PLAINTEXT", "CONTROLLER,PLAINTEXT"),
         "process.roles", List.of("broker,controller", "controller,broker"));
-    /** More of them: a map literal ends at ten. */
+    /** Continues OWN, because Map.of takes at most ten entries. */
     static final Map<String, List<String>> OTHERS = Map.of(
         "group.consumer.assignors", List.of("uniform", "range,uniform", "range,range",
             "org.apache.kafka.coordinator.group.assignor.RangeAssignor", "Range"),
@@ -100,7 +100,7 @@ public class Configurations {
         "share.auto.offset.reset", List.of("by_duration:PT1H", "by_duration:P1DT2H", "by_duration:-PT1H", "by_duration:x",
             "by_duration:", "by_duration:PT", "by_duration:PT1.5S", "by_duration:P1M"),
         "match", List.of("client_id=a.*", "client_id=a,client_software_name=b", "client_id=", "x=y", "client_id=a=b"));
-    /** Keys whose values bound each other, by the beginnings of their names. */
+    /** Name prefixes of groups of keys whose values constrain each other. */
     static final List<List<String>> AREAS = List.of(List.of("group.consumer."), List.of("group.share."),
         List.of("group.streams."), List.of("replica."), List.of("log.retention.", "log.local.retention."), List.of("log.roll."),
         List.of("log.cleaner."), List.of("queued.max.", "socket.request."), List.of("connection"),
@@ -181,7 +181,7 @@ public class Configurations {
         return lines;
     }
 
-    /** Random values of two or three keys that may bound each other; each is right by itself. */
+    /** Tests random combinations of two or three keys that may constrain each other. Each value is valid in isolation. */
     void together(List<String> lines) {
         Random random = new Random(7);
         Collection<ConfigKey> all = sorted(KafkaConfig.configDef());
@@ -235,12 +235,12 @@ public class Configurations {
         return String.join("\t", fields);
     }
 
-    /** The default as a file would say it; nothing where there is none. */
+    /** Returns the default in properties file syntax, or an empty string if the key has no default. */
     static String text(ConfigKey key) {
         return key.hasDefault() && key.defaultValue != null ? ConfigDef.convertToString(key.defaultValue, key.type) : "";
     }
 
-    /** Values for a key: those of its type, those around its default and its bounds, the words that it allows. */
+    /** Returns the test values for a key: samples of its type, values near its default and bounds, and its allowed words. */
     static List<String> values(ConfigKey key) {
         Set<String> values = new LinkedHashSet<>();
         String range = key.validator == null ? "" : key.validator.toString();
@@ -287,7 +287,7 @@ public class Configurations {
         }
     }
 
-    /** What a start says of each value in its file. */
+    /** Returns the verdict for each value when it is set in the startup file. */
     String atStart(String name, List<String> values) {
         StringBuilder verdicts = new StringBuilder();
         for (String value : values) {
@@ -311,7 +311,7 @@ public class Configurations {
         }
     }
 
-    /** What a running broker says of each value for a resource. */
+    /** Returns the verdict of a running broker for each value when it is set on the resource. */
     String whileRunning(ConfigResource.Type type, String resource, String name, List<String> values) throws Exception {
         StringBuilder verdicts = new StringBuilder();
         ConfigResource changed = new ConfigResource(type, resource);

@@ -1,4 +1,4 @@
-//! Values that are set while brokers run: refused here where Apache Kafka refuses them, and only there.
+//! Milena rejects a dynamic config value exactly when Apache Kafka rejects it.
 
 use milena_core::config::{Properties, broker};
 use milena_core::controller::{
@@ -18,17 +18,17 @@ const DIFFERENCES: &[Difference] = &[
     Difference {
         keys: &["listener.security.protocol.map", "listeners", "principal.builder.class", "sasl.*"],
         taken: true,
-        reason: "listeners do not change while a broker runs, nor does what only a Java class could do",
+        reason: "listeners and settings that need a Java class cannot be changed dynamically",
     },
     Difference {
         keys: &["sasl.enabled.mechanisms", "sasl.jaas.config", "ssl.*"],
         taken: true,
-        reason: "Apache Kafka stores it, and its brokers refuse it without the prefix of a listener",
+        reason: "Apache Kafka stores it, and its brokers reject it without a listener prefix",
     },
     Difference {
         keys: &["config.providers"],
         taken: true,
-        reason: "a list without an empty entry, as in a file",
+        reason: "a list must not have empty entries, as in the startup file",
     },
     Difference {
         keys: &["log.flush.interval.ms"],
@@ -38,16 +38,16 @@ const DIFFERENCES: &[Difference] = &[
     Difference {
         keys: &["log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio"],
         taken: true,
-        reason: "NaN is no share",
+        reason: "NaN is not a valid ratio",
     },
     Difference {
         keys: &["max.connections.per.ip.overrides"],
         taken: false,
-        reason: "addresses of IPv6 may have limits of their own",
+        reason: "Milena also accepts overrides for IPv6 addresses",
     },
 ];
 
-/// A controller that is asked to validate, with the file that `Configurations.java` has.
+/// A controller that validates config changes, with the same base settings as `Configurations.java`.
 struct Validator(Controller);
 
 impl Validator {
@@ -71,7 +71,7 @@ impl Validator {
         Self(Controller::new(settings, loader.published().clone(), Timestamp(0), 1))
     }
 
-    /// What a broker and the controller say of a value.
+    /// Validates a value as the broker and then the controller do.
     fn judge(&mut self, kind: ResourceType, resource: &str, name: &str, value: &str) -> Result<(), String> {
         let pool = broker::key(name).filter(|key| kind == ResourceType::Broker && broker::is_pool(key));
         if let Some((key, next)) = pool.zip(value.trim().parse().ok()) {
@@ -90,9 +90,9 @@ impl Validator {
         });
         match self.0.handle(Timestamp(0), Ticket(1), request).replies.remove(0).1 {
             ControllerReply::ConfigsAltered(mut results) => match results.remove(0).2 {
-                // Values are judged before the topic is looked for.
-                Err(refusal) if refusal.code != ErrorCode::UnknownTopicOrPartition => {
-                    Err(refusal.message.unwrap_or_default())
+                // The controller validates values before it looks up the topic.
+                Err(rejection) if rejection.code != ErrorCode::UnknownTopicOrPartition => {
+                    Err(rejection.message.unwrap_or_default())
                 }
                 _ => Ok(()),
             },
@@ -101,9 +101,9 @@ impl Validator {
     }
 }
 
-/// Type and name of the resources that a key is set on, in the order of the verdicts.
-fn resources(judged: &Judged) -> &'static [(ResourceType, &'static str)] {
-    match judged.kind {
+/// Returns the type and name of the resources that a key is set on, in the order of the verdicts.
+fn resources(key_verdicts: &Judged) -> &'static [(ResourceType, &'static str)] {
+    match key_verdicts.kind {
         "broker" | "throttle" => &[(ResourceType::Broker, "1"), (ResourceType::Broker, "")],
         "topic" => &[(ResourceType::Topic, TOPIC)],
         "group" => &[(ResourceType::Group, "trucks")],
@@ -115,13 +115,13 @@ fn resources(judged: &Judged) -> &'static [(ResourceType, &'static str)] {
 #[test]
 fn a_running_broker_refuses_what_kafka_refuses() {
     let (mut validator, mut comparison) = (Validator::new(), Comparison::new(DIFFERENCES));
-    for judged in verdicts::read() {
-        // The first verdict on a broker key is that of a start.
-        let verdicts = judged.verdicts.iter().skip(usize::from(judged.kind == "broker"));
-        for ((kind, resource), verdicts) in resources(&judged).iter().zip(verdicts) {
-            for (value, taken) in judged.values.iter().zip(verdicts) {
-                let ours = validator.judge(*kind, resource, judged.name, value);
-                comparison.add(judged.name, value, *taken, ours);
+    for key_verdicts in verdicts::read() {
+        // The first verdict string of a broker key is for the startup file.
+        let verdicts = key_verdicts.verdicts.iter().skip(usize::from(key_verdicts.kind == "broker"));
+        for ((kind, resource), verdicts) in resources(&key_verdicts).iter().zip(verdicts) {
+            for (value, kafka_accepts) in key_verdicts.values.iter().zip(verdicts) {
+                let ours = validator.judge(*kind, resource, key_verdicts.name, value);
+                comparison.add(key_verdicts.name, value, *kafka_accepts, ours);
             }
         }
     }

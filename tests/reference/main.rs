@@ -1,6 +1,6 @@
-//! The reference page of every key: it is what the registry says, and the registry says what the source does.
+//! Checks that the configuration reference matches the key registry, and that the registry matches the source code.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,15 +16,15 @@ mod verdicts;
 fn the_reference_page_is_up_to_date() {
     let page = fs::read_to_string(paths::repository().join("docs/configuration.md")).unwrap();
     let is_current = page == reference::markdown();
-    assert!(is_current, "docs/configuration.md is not what the registry says: run make docs");
+    assert!(is_current, "docs/configuration.md differs from the registry: run make docs");
 }
 
-/// Name, type, default and whether it may change while a broker runs.
+/// Compares the name, type, default and update mode of each key.
 #[test]
 fn every_key_is_described_as_kafka_describes_it() {
     let mut theirs: Vec<[String; 5]> = Vec::new();
-    for judged in verdicts::read().iter().filter(|judged| !["together", "throttle"].contains(&judged.kind)) {
-        let described = [judged.kind, judged.name, judged.value_type, judged.default, judged.update];
+    for key_verdicts in verdicts::read().iter().filter(|key_verdicts| !["together", "throttle"].contains(&key_verdicts.kind)) {
+        let described = [key_verdicts.kind, key_verdicts.name, key_verdicts.value_type, key_verdicts.default, key_verdicts.update];
         theirs.push(described.map(str::to_owned));
     }
     let update = |key: &Key| match key.update {
@@ -32,11 +32,11 @@ fn every_key_is_described_as_kafka_describes_it() {
         Update::PerBroker => "per-broker",
         Update::ClusterWide => "cluster-wide",
     };
-    let of_broker = broker::keys().map(|key| ("broker", key, update(key)));
+    let broker_keys = broker::keys().map(|key| ("broker", key, update(key)));
     let others = [("topic", topic::KEYS), ("group", group::KEYS), ("client-metrics", client_metrics::KEYS)];
     let others = others.iter().flat_map(|(kind, keys)| keys.iter().map(|key| (*kind, *key, "resource")));
     let mut ours: Vec<[String; 5]> = Vec::new();
-    for (kind, key, update) in of_broker.chain(others) {
+    for (kind, key, update) in broker_keys.chain(others) {
         let described = [kind, key.name, key.value_type.name(), key.default.unwrap_or_default(), update];
         ours.push(described.map(str::to_owned));
     }
@@ -56,12 +56,12 @@ fn what_is_said_to_be_obeyed_is_read_and_the_rest_is_not() {
         };
         source.match_indices(name).any(|(at, _)| bounded(at))
     };
-    let of_topic = |key: &Key| topic::KEYS.iter().any(|t| topic::synonyms(t).iter().any(|s| s.key == key));
+    let is_topic_synonym = |key: &Key| topic::KEYS.iter().any(|t| topic::synonyms(t).iter().any(|s| s.key == key));
     let mut wrong = Vec::new();
     for key in broker::keys()
-        .filter(|key| !of_topic(key) && !effect::is_of_served_groups(key) && !OTHERWISE.contains(&key.name))
+        .filter(|key| !is_topic_synonym(key) && !effect::is_of_served_groups(key) && !OTHERWISE.contains(&key.name))
     {
-        // What secures one listener is read by its name, as clients have the same keys.
+        // Listener security keys are read by their string name, because clients share these keys.
         let is_read = is_word(&key.name.replace('.', "_").to_uppercase())
             || broker::listener_key(&format!("listener.name.a.{}", key.name)).is_some()
                 && source.contains(&format!("{:?}", key.name));
@@ -78,13 +78,13 @@ fn what_is_said_to_be_obeyed_is_read_and_the_rest_is_not() {
     assert!(wrong.is_empty(), "broker/core/src/config/effect.rs is wrong about {wrong:?}");
 }
 
-/// Keys whose effect shows elsewhere than where they are read by name, or that are named without having one.
+/// Keys that the source search gets wrong: they take effect without being named, or are named without taking effect.
 const OTHERWISE: &[&str] = &[
     // Read within the registry.
     "listener.security.protocol.map",
     "log.dir",
     "log.dirs",
-    // Read by clients alone, which share their names with brokers.
+    // Only clients read these keys, but brokers define the same names.
     "sasl.oauthbearer.assertion.claim.iss",
     "sasl.oauthbearer.assertion.file",
     "sasl.oauthbearer.client.credentials.client.id",
@@ -99,26 +99,26 @@ const OTHERWISE: &[&str] = &[
     "internal.segment.bytes",
     "message.timestamp.type",
     "remote.storage.enable",
-    // Read by the controller, for the topic and its defaults at once.
+    // Read by the controller, which resolves the topic value and its defaults together.
     "unclean.leader.election.enable",
 ];
 
-/// What reads keys: the broker, and what decides for it.
+/// Returns the source code that reads config keys: the server, the core and the client's security module.
 fn source() -> String {
     let root = paths::repository();
     let mut text = String::new();
-    for folder in ["broker/server/src", "broker/core/src", "broker/client/src/security"] {
-        collect(&root.join(folder), &mut text);
+    for dir in ["broker/server/src", "broker/core/src", "broker/client/src/security"] {
+        collect(&root.join(dir), &mut text);
     }
     text
 }
 
-fn collect(folder: &Path, text: &mut String) {
-    let mut paths: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+fn collect(dir: &Path, text: &mut String) {
+    let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     for path in paths {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        // The registry names every key; the refusals of what is not built name keys that have no effect.
+        // Skip the registry, which names every key, and the checks for unsupported features, which name keys without effect.
         let is_registry = path.ends_with("broker/core/src/config");
         if name == "tests" || name == "tests.rs" || name == "unbuilt.rs" || is_registry {
             continue;

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Asks Apache Kafka again what it says of its configuration keys, and writes kafka.tsv.
+# Regenerates kafka.tsv, which records how Apache Kafka describes and validates its config keys.
 #
-# usage: tests/reference/regenerate.sh [--check]     with --check: compares with what is committed, and changes nothing
+# usage: tests/reference/regenerate.sh [--check]     --check only compares with the committed file
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 libs=${XDG_CACHE_HOME:-$HOME/.cache}/milena/kafka/libs
 printed=$(mktemp)
 trap 'rm -f "$printed"' EXIT
 
-# A refusal is an answer here, and no error to log.
+# Logging is off because rejected values are expected here.
 java -Xmx700m -XX:+UseSerialGC -Dlog4j2.level=OFF -cp "$libs/*" "$here/Configurations.java" "$printed"
 if [[ ${1:-} == --check ]]; then
   diff "$here/kafka.tsv" "$printed"

@@ -1,27 +1,27 @@
-//! What Apache Kafka says of its configuration keys, as `Configurations.java` printed it into `kafka.tsv`. Read by the
-//! tests that hold our own verdicts against it.
+//! Reads `kafka.tsv`, in which `Configurations.java` recorded how Apache Kafka describes and validates its config keys.
+//! The tests compare Milena's validation with it.
 
 use std::collections::BTreeSet;
 
-/// A key and the values that were tried.
+/// A config key, the tested values and Kafka's verdicts.
 #[derive(Debug)]
 #[allow(dead_code, reason = "each test needs some of the fields")]
 pub(crate) struct Judged {
     /// `broker`, `topic`, `group` or `client-metrics`.
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,
-    /// `INT`.
+    /// Kafka's type name, such as `INT`.
     pub(crate) value_type: &'static str,
-    /// Empty where there is none.
+    /// Empty if the key has no default.
     pub(crate) default: &'static str,
-    /// `read-only`, `per-broker` or `cluster-wide`; `resource` for what is set on a resource alone.
+    /// `read-only`, `per-broker` or `cluster-wide` for broker keys; `resource` for the keys of other resources.
     pub(crate) update: &'static str,
-    /// For each way to set it, whether each value was taken.
+    /// For each way to set the key, whether Kafka accepted each value.
     pub(crate) verdicts: Vec<Vec<bool>>,
     pub(crate) values: Vec<&'static str>,
 }
 
-/// Every key of Apache Kafka.
+/// Returns the verdicts for every key of Apache Kafka.
 pub(crate) fn read() -> Vec<Judged> {
     include_str!("kafka.tsv").lines().map(parse).collect()
 }
@@ -37,17 +37,17 @@ fn parse(line: &'static str) -> Judged {
     Judged { kind, name, value_type, default, update, verdicts, values }
 }
 
-/// Values on which we differ on purpose.
+/// An intended difference between Milena's and Kafka's validation.
 #[derive(Debug)]
 pub(crate) struct Difference {
-    /// The keys, how each begins and ends apart from `*`: `log.*`, `*.class`.
+    /// Key names, or patterns with one `*`: `log.*`, `*.class`.
     pub(crate) keys: &'static [&'static str],
-    /// Whether Apache Kafka takes the values.
+    /// Whether Apache Kafka accepts the values.
     pub(crate) taken: bool,
     pub(crate) reason: &'static str,
 }
 
-/// Our verdicts beside those of Apache Kafka.
+/// Compares Milena's verdicts with Apache Kafka's.
 #[derive(Debug)]
 pub(crate) struct Comparison {
     differences: &'static [Difference],
@@ -55,7 +55,7 @@ pub(crate) struct Comparison {
     explained: Vec<usize>,
     keys: BTreeSet<String>,
     values: usize,
-    /// Differences that are not meant, and refusals that do not say what is wrong.
+    /// Unintended differences, and rejections whose message does not name the cause.
     faults: Vec<String>,
 }
 
@@ -65,53 +65,53 @@ impl Comparison {
         Self { differences, explained, keys: BTreeSet::new(), values: 0, faults: Vec::new() }
     }
 
-    /// Compares what both say of a value.
-    pub(crate) fn add(&mut self, key: &str, value: &str, taken: bool, ours: Result<(), String>) {
+    /// Compares both verdicts for one value.
+    pub(crate) fn add(&mut self, key: &str, value: &str, kafka_accepts: bool, ours: Result<(), String>) {
         self.keys.insert(key.to_owned());
         self.values += 1;
-        if ours.is_ok() != taken {
+        if ours.is_ok() != kafka_accepts {
             let applies = |difference: &Difference| {
-                difference.taken == taken && difference.keys.iter().any(|pattern| matches(pattern, key))
+                difference.taken == kafka_accepts && difference.keys.iter().any(|pattern| matches(pattern, key))
             };
             match self.differences.iter().position(applies) {
                 Some(known) => self.explained[known] += 1,
-                None => self.faults.push(format!("{key}={value:?}: Apache Kafka {taken}, here {ours:?}")),
+                None => self.faults.push(format!("{key}={value:?}: Apache Kafka {kafka_accepts}, here {ours:?}")),
             }
         } else if let Some(message) = ours.err().filter(|message| !is_clear(message, key, value)) {
-            self.faults.push(format!("{key}={value:?} is refused without its name or value: {message}"));
+            self.faults.push(format!("{key}={value:?} is rejected without its name or value: {message}"));
         }
     }
 
-    /// Prints the figures.
+    /// Prints the counts.
     ///
     /// # Panics
-    /// If there is a difference that is not meant, or one that is gone.
-    #[allow(clippy::print_stdout, reason = "the figures are what the comparison is for")]
+    /// If a difference is unintended, or an intended difference no longer occurs.
+    #[allow(clippy::print_stdout, reason = "the counts are the output of the comparison")]
     pub(crate) fn finish(self) {
         let total: usize = self.explained.iter().sum();
-        println!("{} keys, {} values, {total} differences that are meant", self.keys.len(), self.values);
+        println!("{} keys, {} values, {total} intended differences", self.keys.len(), self.values);
         for (difference, count) in self.differences.iter().zip(&self.explained) {
             println!("{count:6}  {}: {}", difference.keys.join(" "), difference.reason);
-            assert!(*count > 0, "there is no such difference any more: {difference:?}");
+            assert!(*count > 0, "this difference no longer occurs: {difference:?}");
         }
         assert!(self.faults.is_empty(), "{} faults:\n{}", self.faults.len(), self.faults.join("\n"));
     }
 }
 
-/// Whether a refusal names the key, and the value where that is what is wrong.
+/// Whether an error message names the key, and also the value if the value is the cause.
 fn is_clear(message: &str, key: &str, value: &str) -> bool {
-    // A listener and a role are wrong by what else is set.
-    let of_others = ["valid options based on currently configured listeners", "when running KRaft with"];
-    if of_others.iter().any(|words| message.contains(words)) {
+    // Listener and role errors depend on other keys.
+    let other_key_phrases = ["valid options based on currently configured listeners", "when running KRaft with"];
+    if other_key_phrases.iter().any(|words| message.contains(words)) {
         return true;
     }
-    let of_key =
+    let key_phrases =
         ["dynamically", "at default cluster level", "while a broker runs", "while ELR", "does not enforce"];
-    let (lower, shown) = (message.to_lowercase(), value.trim().trim_start_matches(['+', '0']).to_lowercase());
+    let (lower, normalized) = (message.to_lowercase(), value.trim().trim_start_matches(['+', '0']).to_lowercase());
     message.contains(key)
-        && (shown.split([',', ':', '/', '@']).any(|part| lower.contains(part.trim()))
+        && (normalized.split([',', ':', '/', '@']).any(|part| lower.contains(part.trim()))
             || message.contains("Invalid value")
-            || of_key.iter().any(|words| message.contains(words)))
+            || key_phrases.iter().any(|words| message.contains(words)))
 }
 
 fn matches(pattern: &str, key: &str) -> bool {

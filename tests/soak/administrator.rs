@@ -1,4 +1,5 @@
-//! Somebody who deletes records and topics, adds partitions, changes configurations and commits offsets while others write.
+//! An administrator that deletes records and topics, adds partitions, changes configurations and commits offsets while the
+//! writers run.
 
 use std::io;
 use std::thread;
@@ -11,48 +12,48 @@ use crate::events::Event;
 use crate::topics::World;
 use crate::writer::Scene;
 
-/// Pause between two looks at the progress of the writers.
+/// Pause between two checks of the writers' progress.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Acts now and then until the scene is over, or the broker is gone.
-pub(crate) fn run(scene: Scene<'_>, mut dice: Dice) -> io::Result<()> {
-    let mut client = Client::connect(scene.address)?;
+/// Performs random operations until the round is over or the broker connection fails.
+pub(crate) fn run(fixture: Scene<'_>, mut random: Dice) -> io::Result<()> {
+    let mut client = Client::connect(fixture.address)?;
     loop {
-        let next = scene.events.of(Event::Acknowledged) + dice.below(400);
-        while scene.events.of(Event::Acknowledged) < next {
-            if scene.is_over() {
+        let next = fixture.events.of(Event::Acknowledged) + random.below(400);
+        while fixture.events.of(Event::Acknowledged) < next {
+            if fixture.is_over() {
                 return Ok(());
             }
             thread::sleep(LOOK_INTERVAL);
         }
-        let (event, is_done) = act(scene, &mut dice, &mut client)?;
+        let (event, is_done) = act(fixture, &mut random, &mut client)?;
         if is_done {
-            scene.events.count(event);
+            fixture.events.count(event);
         }
     }
 }
 
-fn act(scene: Scene<'_>, dice: &mut Dice, client: &mut Client) -> io::Result<(Event, bool)> {
-    Ok(match dice.below(100) {
-        0..40 => (Event::RecordsDeleted, delete_records(scene, dice, client)?),
-        40..65 => (Event::OffsetCommitted, scene.world.commit(dice, client)?),
-        65..80 => (Event::Reconfigured, World::reconfigure(dice, client)?),
-        80..92 => (Event::TopicRecreated, scene.world.recreate(dice, client)?),
-        _ => (Event::PartitionAdded, scene.world.grow(dice, client)?),
+fn act(fixture: Scene<'_>, random: &mut Dice, client: &mut Client) -> io::Result<(Event, bool)> {
+    Ok(match random.below(100) {
+        0..40 => (Event::RecordsDeleted, delete_records(fixture, random, client)?),
+        40..65 => (Event::OffsetCommitted, fixture.world.commit(random, client)?),
+        65..80 => (Event::Reconfigured, World::reconfigure(random, client)?),
+        80..92 => (Event::TopicRecreated, fixture.world.recreate(random, client)?),
+        _ => (Event::PartitionAdded, fixture.world.grow(random, client)?),
     })
 }
 
-/// Deletes part of the longest partition, or of any.
-fn delete_records(scene: Scene<'_>, dice: &mut Dice, client: &mut Client) -> io::Result<bool> {
-    let longest = scene.world.all().into_iter().filter(|(place, _)| scene.world.deletes(*place));
-    let (place, ledger) = match longest.max_by_key(|(_, ledger)| ledger.len()) {
-        Some(longest) if dice.percent(60) => longest,
-        _ => scene.world.any(dice, |kind| !kind.is_compacted_only()),
+/// Deletes some records of the longest partition, or of a random one.
+fn delete_records(fixture: Scene<'_>, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
+    let longest_partition = fixture.world.all().into_iter().filter(|(partition_key, _)| fixture.world.deletes(*partition_key));
+    let (partition_key, expected) = match longest_partition.max_by_key(|(_, expected)| expected.len()) {
+        Some(longest_partition) if random.percent(60) => longest_partition,
+        _ => fixture.world.any(random, |kind| !kind.is_compacted_only()),
     };
-    let Some(offset) = ledger.offset_at(dice.below(100)) else { return Ok(false) };
-    ledger.deleting(offset);
-    let start = client.delete_records(place, offset)?;
-    assert!(start >= Some(offset), "{place:?} begins at {start:?} after the deletion up to {offset}");
-    ledger.deleted(offset);
+    let Some(offset) = expected.offset_at(random.below(100)) else { return Ok(false) };
+    expected.deleting(offset);
+    let start = client.delete_records(partition_key, offset)?;
+    assert!(start >= Some(offset), "{partition_key:?} begins at {start:?} after the deletion up to {offset}");
+    expected.deleted(offset);
     Ok(true)
 }

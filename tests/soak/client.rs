@@ -1,4 +1,4 @@
-//! A client that speaks frames, for what the outside clients do not do or do not tell.
+//! A low-level protocol client, for operations and details that the external clients do not expose.
 
 use std::io;
 use std::net::TcpStream;
@@ -27,13 +27,13 @@ use crate::PATIENCE;
 use crate::content;
 use crate::ledger::{Decoded, Found, Reading};
 
-/// Bytes asked for at once.
+/// Maximum number of bytes per fetch.
 const FETCH_BYTES: i32 = 2 << 20;
-/// The type of resource that is a topic.
+/// The config resource type for topics.
 const TOPIC: i8 = 2;
 const TIMEOUT_MS: i32 = 60_000;
 
-/// A partition by its topic's name and id.
+/// Identifies a partition by topic name, topic id and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Place {
     pub(crate) topic: &'static str,
@@ -41,7 +41,7 @@ pub(crate) struct Place {
     pub(crate) index: i32,
 }
 
-/// A connection.
+/// A connection to the broker.
 #[derive(Debug)]
 pub(crate) struct Client(TcpStream);
 
@@ -54,26 +54,26 @@ impl Client {
         frame::exchange(&mut self.0, version, request)
     }
 
-    fn produce_request(place: Place, acks: i16, batch: Bytes) -> ProduceRequest {
+    fn produce_request(partition: Place, acks: i16, batch: Bytes) -> ProduceRequest {
         let records = Some(Records::Bytes(batch));
-        let partition_data = vec![PartitionProduceData { index: place.index, records }];
-        let topic = TopicProduceData { topic_id: place.id, partition_data, ..Default::default() };
+        let partition_data = vec![PartitionProduceData { index: partition.index, records }];
+        let topic = TopicProduceData { topic_id: partition.id, partition_data, ..Default::default() };
         ProduceRequest { acks, timeout_ms: TIMEOUT_MS, topic_data: vec![topic], ..Default::default() }
     }
 
     pub(crate) fn produce(
         &mut self,
-        place: Place,
+        partition: Place,
         acks: i16,
         batch: Bytes,
     ) -> io::Result<PartitionProduceResponse> {
-        let mut response = self.ask(13, &Self::produce_request(place, acks, batch))?;
+        let mut response = self.ask(13, &Self::produce_request(partition, acks, batch))?;
         Ok(response.responses.remove(0).partition_responses.remove(0))
     }
 
-    /// Sends a batch that nobody answers.
-    pub(crate) fn produce_blindly(&mut self, place: Place, batch: Bytes) -> io::Result<()> {
-        let request = Self::produce_request(place, 0, batch);
+    /// Sends a batch with `acks=0`, which gets no response.
+    pub(crate) fn produce_blindly(&mut self, partition: Place, batch: Bytes) -> io::Result<()> {
+        let request = Self::produce_request(partition, 0, batch);
         io::Write::write_all(&mut self.0, &frame::request_bytes(7, 13, &request))
     }
 
@@ -84,7 +84,7 @@ impl Client {
         Ok(ProducerId(response.producer_id))
     }
 
-    /// Creates a topic and yields its id, `None` where it is there already.
+    /// Creates a topic and returns its id, or `None` if it already exists.
     pub(crate) fn create_topic(
         &mut self,
         name: &str,
@@ -141,7 +141,7 @@ impl Client {
         Ok(())
     }
 
-    /// Id and number of partitions of a topic, if it is there.
+    /// Returns the id and the partition count of a topic, if it exists.
     pub(crate) fn describe(&mut self, name: &str) -> io::Result<Option<(Uuid, usize)>> {
         let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
         let request = MetadataRequest {
@@ -153,13 +153,14 @@ impl Client {
         Ok((topic.error_code == 0).then_some((topic.topic_id, topic.partitions.len())))
     }
 
-    /// The log start after the deletion; nothing where the offset is out of range, or the topic gone.
-    pub(crate) fn delete_records(&mut self, place: Place, offset: i64) -> io::Result<Option<i64>> {
-        let partitions = vec![DeleteRecordsPartition { partition_index: place.index, offset }];
-        let topics = vec![DeleteRecordsTopic { name: place.topic.into(), partitions }];
+    /// Deletes records and returns the new log start offset. Returns `None` if the offset is out of range or the topic was
+    /// deleted.
+    pub(crate) fn delete_records(&mut self, partition: Place, offset: i64) -> io::Result<Option<i64>> {
+        let partitions = vec![DeleteRecordsPartition { partition_index: partition.index, offset }];
+        let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
         let response = self.ask(2, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS })?;
-        let answer = &response.topics[0].partitions[0];
-        Ok((answer.error_code == 0).then_some(answer.low_watermark))
+        let result = &response.topics[0].partitions[0];
+        Ok((result.error_code == 0).then_some(result.low_watermark))
     }
 
     fn has_coordinator(&mut self, group: &str) -> io::Result<bool> {
@@ -167,19 +168,19 @@ impl Client {
         Ok(self.ask(2, &find)?.error_code == 0)
     }
 
-    /// Commits an offset of a group without members; false where the coordinator is not there yet.
-    pub(crate) fn commit(&mut self, group: &str, place: Place, offset: i64) -> io::Result<bool> {
+    /// Commits an offset for a group without members. Returns false if the coordinator is not available yet.
+    pub(crate) fn commit(&mut self, group: &str, partition_ref: Place, offset: i64) -> io::Result<bool> {
         if !self.has_coordinator(group)? {
             return Ok(false);
         }
         let partition = OffsetCommitRequestPartition {
-            partition_index: place.index,
+            partition_index: partition_ref.index,
             committed_offset: offset,
             committed_metadata: Some(format!("{offset:03000}").into()),
             ..Default::default()
         };
         let topic = OffsetCommitRequestTopic {
-            name: place.topic.into(),
+            name: partition_ref.topic.into(),
             partitions: vec![partition],
             ..Default::default()
         };
@@ -188,7 +189,7 @@ impl Client {
         Ok(self.ask(8, &request)?.topics[0].partitions[0].error_code == 0)
     }
 
-    /// What a group has committed, -1 for nothing.
+    /// Returns a group's committed offsets. The offset is -1 if nothing was committed.
     pub(crate) fn committed(&mut self, group: &str) -> Vec<(String, i32, i64)> {
         let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
         let topics = eventually("a group's offsets", PATIENCE, || {
@@ -206,10 +207,10 @@ impl Client {
         offsets.collect()
     }
 
-    fn offset(&mut self, place: Place, timestamp: i64) -> i64 {
+    fn offset(&mut self, partition_ref: Place, timestamp: i64) -> i64 {
         let partition =
-            ListOffsetsPartition { partition_index: place.index, timestamp, ..Default::default() };
-        let topics = vec![ListOffsetsTopic { name: place.topic.into(), partitions: vec![partition] }];
+            ListOffsetsPartition { partition_index: partition_ref.index, timestamp, ..Default::default() };
+        let topics = vec![ListOffsetsTopic { name: partition_ref.topic.into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         eventually("a leader", PATIENCE, || {
             let response = self.ask(7, &request).unwrap();
@@ -218,49 +219,49 @@ impl Client {
         })
     }
 
-    /// Reads a partition from its start to its end. Retention may go on meanwhile; reading begins anew then.
-    pub(crate) fn read(&mut self, place: Place, decoded: &mut Decoded) -> Reading {
-        eventually("a log that is read before its start moves on", PATIENCE, || {
-            let (start, end) = (self.offset(place, -2), self.offset(place, -1));
-            let (mut again, mut next) = (Decoded::new(), start);
+    /// Reads a partition from start to end. Starts again if retention advances the log start offset in the meantime.
+    pub(crate) fn read(&mut self, partition: Place, decoded: &mut Decoded) -> Reading {
+        eventually("a complete read during which the log start offset does not change", PATIENCE, || {
+            let (start, end) = (self.offset(partition, -2), self.offset(partition, -1));
+            let (mut next_cache, mut next) = (Decoded::new(), start);
             let mut records = Vec::new();
             while next < end {
-                let (behind, batches) = self.fetch(place, next)?;
+                let (next_offset, batches) = self.fetch(partition, next)?;
                 for batch in batches {
                     let key = (batch.header().base_offset.0, batch.header().crc);
                     let found = decoded.get(&key).cloned().unwrap_or_else(|| decode(&batch));
                     records.extend_from_slice(&found);
-                    again.insert(key, found);
+                    next_cache.insert(key, found);
                 }
-                next = behind.max(next + 1);
+                next = next_offset.max(next + 1);
             }
-            *decoded = again;
+            *decoded = next_cache;
             records.retain(|found| (start..end).contains(&found.offset));
             let now_ms = now_ms();
-            (self.offset(place, -2) == start).then_some(Reading { start, end, records, now_ms })
+            (self.offset(partition, -2) == start).then_some(Reading { start, end, records, now_ms })
         })
     }
 
-    /// Fetches some batches and the offset behind them, `None` where the log starts later by now.
-    fn fetch(&mut self, place: Place, next: i64) -> Option<(i64, Vec<RecordBatch>)> {
+    /// Fetches some batches and returns them with the next offset. Returns `None` if `next` is now below the log start offset.
+    fn fetch(&mut self, partition_ref: Place, next: i64) -> Option<(i64, Vec<RecordBatch>)> {
         let partition = FetchPartition {
-            partition: place.index,
+            partition: partition_ref.index,
             fetch_offset: next,
             partition_max_bytes: FETCH_BYTES,
             ..Default::default()
         };
-        let topic = FetchTopic { topic_id: place.id, partitions: vec![partition], ..Default::default() };
+        let topic = FetchTopic { topic_id: partition_ref.id, partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
         let data = self.ask(13, &request).unwrap().responses.remove(0).partitions.remove(0);
         if ErrorCode::from(data.error_code) == ErrorCode::OffsetOutOfRange {
             return None;
         }
-        assert_eq!(ErrorCode::from(data.error_code), ErrorCode::None, "{place:?} from {next}");
+        assert_eq!(ErrorCode::from(data.error_code), ErrorCode::None, "{partition_ref:?} from {next}");
         let bytes = data.records.unwrap().into_bytes().unwrap();
         let batches: Vec<_> = batches(bytes).map_while(Result::ok).collect();
         batches.iter().for_each(|batch| batch.check_crc().unwrap());
-        let behind = batches.last().map_or(data.high_watermark, |last| last.header().next_offset().0);
-        Some((behind, batches))
+        let next_offset = batches.last().map_or(data.high_watermark, |last| last.header().next_offset().0);
+        Some((next_offset, batches))
     }
 }
 

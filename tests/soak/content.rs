@@ -1,4 +1,4 @@
-//! Records of every shape: with and without keys, values and headers, of any age and size.
+//! Generates varied records: with and without keys, values and headers, and with random timestamps and sizes.
 
 use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::Timestamp;
@@ -7,20 +7,20 @@ use milena_tests::Dice;
 
 use crate::ledger::{Rules, Sent};
 
-/// Keys of compacted topics; few, so that there is something to compact.
+/// Number of distinct keys in compacted topics. It is small, so that compaction has records to remove.
 const KEYS: i64 = 60;
-/// The largest value, about.
+/// Approximate maximum size of a value.
 const VALUE_BYTES_MAX: usize = 30_000;
-/// The same in the batches that are to become large.
+/// Maximum size of a typical value in a large batch.
 const HEAVY_BYTES_MAX: usize = 3_000;
-/// The largest batch, before compression.
+/// Maximum size of a batch before compression.
 const BATCH_BYTES_MAX: usize = 500_000;
-/// How old a record may be.
+/// Maximum age of a record's timestamp.
 const AGE_MS_MAX: i64 = 90_000;
 
 type Bytes = Option<Vec<u8>>;
 
-/// A record that is to be sent.
+/// A record to send.
 #[derive(Debug)]
 pub(crate) struct Content {
     key: Bytes,
@@ -29,7 +29,7 @@ pub(crate) struct Content {
     timestamp: i64,
 }
 
-/// What tells key, value and headers apart: CRC-64/XZ over lengths and bytes, -1 for null.
+/// Returns a fingerprint of key, value and headers: CRC-64/XZ over their lengths and bytes, with length -1 for null.
 pub(crate) fn fingerprint<'a>(
     key: Option<&[u8]>,
     value: Option<&[u8]>,
@@ -49,12 +49,12 @@ pub(crate) fn fingerprint<'a>(
     checksum(CrcAlgorithm::Crc64Xz, &bytes)
 }
 
-/// What tells keys apart.
+/// Returns the fingerprint of a key.
 pub(crate) fn key_of(key: Option<&[u8]>) -> Option<u64> {
     key.map(|key| checksum(CrcAlgorithm::Crc64Xz, key))
 }
 
-/// The fingerprint of a record that was read.
+/// Returns the fingerprint of a record that was read.
 pub(crate) fn of_record(record: &Record) -> u64 {
     let headers =
         record.headers.iter().map(|header| (header.key.as_bytes().as_ref(), header.value.as_deref()));
@@ -62,27 +62,27 @@ pub(crate) fn of_record(record: &Record) -> u64 {
 }
 
 impl Content {
-    /// The record `number` of `writer`. Heavy ones make large batches.
+    /// Generates record `number` of `writer`. `is_heavy` selects larger values, which make large batches.
     pub(crate) fn new(
-        dice: &mut Dice,
-        rules: &Rules,
+        random: &mut Dice,
+        policy: &Rules,
         (writer, number): (u32, u64),
         (is_heavy, now_ms): (bool, i64),
     ) -> Self {
         let mark = format!("{writer} {number} ");
-        let key = if rules.compacts {
-            Some(format!("key {}", dice.below(KEYS as usize)).into_bytes())
+        let key = if policy.compacts {
+            Some(format!("key {}", random.below(KEYS as usize)).into_bytes())
         } else {
-            dice.percent(60).then(|| vec![b'k'; dice.below(30)])
+            random.percent(60).then(|| vec![b'k'; random.below(30)])
         };
-        let value = dice.percent(85).then(|| filled(dice, &mark, is_heavy));
-        let mut headers = dice.several(3, |dice| {
-            ("h".repeat(dice.below(9)), dice.percent(70).then(|| vec![7; dice.below(40)]))
+        let value = random.percent(85).then(|| filled(random, &mark, is_heavy));
+        let mut headers = random.several(3, |random| {
+            ("h".repeat(random.below(9)), random.percent(70).then(|| vec![7; random.below(40)]))
         });
-        if value.is_none() && (rules.stamps || dice.percent(80)) {
+        if value.is_none() && (policy.stamps || random.percent(80)) {
             headers.push(("mark".to_owned(), Some(mark.into_bytes())));
         }
-        Self { key, value, headers, timestamp: now_ms - dice.between(0, AGE_MS_MAX) }
+        Self { key, value, headers, timestamp: now_ms - random.between(0, AGE_MS_MAX) }
     }
 
     pub(crate) fn sent(&self, writer: u32, number: u64) -> Sent {
@@ -109,23 +109,23 @@ impl Content {
     }
 }
 
-/// How many records a batch gets, and whether it may grow large.
-pub(crate) fn batch_size(dice: &mut Dice) -> usize {
-    dice.of(&[1, 1, 2, 5, 20, 60, 300])
+/// Returns a random number of records for a batch.
+pub(crate) fn batch_size(random: &mut Dice) -> usize {
+    random.of(&[1, 1, 2, 5, 20, 60, 300])
 }
 
-/// Whether a batch has got as large as it may: with another record it must fit into a segment.
-pub(crate) fn is_full(builder: &BatchBuilder, rules: &Rules) -> bool {
-    builder.size_bytes() + VALUE_BYTES_MAX + 1000 > rules.segment_bytes.min(BATCH_BYTES_MAX)
+/// Returns true if one more record could make the batch too large for a segment.
+pub(crate) fn is_full(builder: &BatchBuilder, policy: &Rules) -> bool {
+    builder.size_bytes() + VALUE_BYTES_MAX + 1000 > policy.segment_bytes.min(BATCH_BYTES_MAX)
 }
 
-/// A value that begins with `mark`: most are short, some long; part of it compresses well.
-fn filled(dice: &mut Dice, mark: &str, is_heavy: bool) -> Vec<u8> {
+/// Returns a value that starts with `mark`. Most values are short and some are long. The padding compresses well.
+fn filled(random: &mut Dice, mark: &str, is_heavy: bool) -> Vec<u8> {
     let mut value = mark.as_bytes().to_vec();
-    let is_long = dice.percent(1);
+    let is_long = random.percent(1);
     let below = if is_long { VALUE_BYTES_MAX } else { [250, HEAVY_BYTES_MAX][usize::from(is_heavy)] };
-    let length = value.len() + dice.below(below);
-    let chunk: Vec<u8> = (0..dice.between(1, 60)).map(|_| dice.below(256) as u8).collect();
+    let length = value.len() + random.below(below);
+    let chunk: Vec<u8> = (0..random.between(1, 60)).map(|_| random.below(256) as u8).collect();
     while value.len() < length {
         value.extend_from_slice(&chunk);
     }

@@ -1,4 +1,4 @@
-//! How a stage ends: the moments at which the process is stopped or killed.
+//! The ways in which a stage ends: when and how the broker process is stopped or killed.
 
 use std::path::Path;
 use std::thread;
@@ -9,25 +9,25 @@ use milena_tests::{Dice, TestBroker};
 use crate::events::{Event, Events};
 use crate::files;
 
-/// How long a file is waited for that tells of work which is going on.
+/// Maximum time to wait for a file that indicates ongoing background work.
 const WATCH_MAX: Duration = Duration::from_secs(4);
-/// A start or a stop is killed within this time.
+/// Maximum delay before the broker is killed during startup or shutdown.
 const CUT_MS_MAX: usize = 300;
 
-/// See the file.
+/// The method that ends the broker process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Ending {
     Stop,
     Kill,
-    /// Killed when a file appears whose name ends so.
+    /// Kill the process when a file with this suffix appears.
     KillAtSight(&'static str),
-    /// Asked to stop, and killed after so long.
+    /// Send SIGTERM, and kill the process after this delay.
     KillWhileStopping(Duration),
 }
 
 impl Ending {
-    pub(crate) fn random(dice: &mut Dice) -> Self {
-        match dice.below(100) {
+    pub(crate) fn random(random: &mut Dice) -> Self {
+        match random.below(100) {
             0..25 => Self::Stop,
             25..45 => Self::Kill,
             45..65 => Self::KillAtSight(".cleaned"),
@@ -35,7 +35,7 @@ impl Ending {
             75..80 => Self::KillAtSight(".deleted"),
             80..85 => Self::KillAtSight(".tmp"),
             85..90 => Self::KillAtSight("-delete"),
-            _ => Self::KillWhileStopping(cut(dice)),
+            _ => Self::KillWhileStopping(cut(random)),
         }
     }
 
@@ -48,8 +48,8 @@ impl Ending {
         match self {
             Self::Stop => broker.stop(),
             Self::Kill => broker.kill(),
-            Self::KillAtSight(ending) => {
-                await_sight(&broker.data(), ending);
+            Self::KillAtSight(suffix) => {
+                await_sight(&broker.data(), suffix);
                 broker.kill();
             }
             Self::KillWhileStopping(after) => {
@@ -63,23 +63,23 @@ impl Ending {
     }
 }
 
-/// Starts the process, and kills it at any moment of that.
-pub(crate) fn cut_start(broker: &mut TestBroker, dice: &mut Dice, events: &Events) {
+/// Starts the process and kills it at a random point during startup.
+pub(crate) fn cut_start(broker: &mut TestBroker, random: &mut Dice, events: &Events) {
     broker.launch().unwrap();
-    thread::sleep(cut(dice));
+    thread::sleep(cut(random));
     broker.kill();
     events.count(Event::Kill);
     events.count(Event::KilledWhileStarting);
 }
 
-/// A moment is nothing that a condition could be waited for.
-fn cut(dice: &mut Dice) -> Duration {
-    Duration::from_millis(dice.below(CUT_MS_MAX) as u64)
+/// Returns a random delay. A sleep is needed here, because a random moment is not a condition that can be awaited.
+fn cut(random: &mut Dice) -> Duration {
+    Duration::from_millis(random.below(CUT_MS_MAX) as u64)
 }
 
-fn await_sight(data: &Path, ending: &str) {
+fn await_sight(data: &Path, suffix: &str) {
     let deadline = Instant::now() + WATCH_MAX;
-    while Instant::now() < deadline && !files::any(data, |name| name.ends_with(ending)) {
+    while Instant::now() < deadline && !files::any(data, |name| name.ends_with(suffix)) {
         thread::sleep(Duration::from_millis(1));
     }
 }

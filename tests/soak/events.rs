@@ -1,23 +1,23 @@
-//! What a run has reached, counted by kind: a run that reached too little shows too little.
+//! Counts the events of a run by type. A run that misses some event types proves too little.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// What may happen.
+/// An event that can occur during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
-    /// A batch of our writers, or a record of the outside ones.
+    /// The broker acknowledged a batch of our writers or a record of the external producers.
     Acknowledged,
-    /// A record that a compacted topic does not take.
+    /// A compacted topic rejected a record without a key.
     Refused,
     Start,
     OrderlyStop,
     Kill,
     KilledWhileStarting,
     KilledWhileStopping,
-    /// A kill that left half of a compaction.
+    /// A kill left the files of an unfinished compaction.
     KilledWhileCompacting,
-    /// An end that left files which were on their way out.
+    /// The process ended while files were pending deletion.
     LeftDeleting,
     Rolled,
     Compacted,
@@ -28,17 +28,17 @@ pub(crate) enum Event {
     PartitionAdded,
     OffsetCommitted,
     Reconfigured,
-    /// A torn batch or a lost index, as a loss of power leaves them.
+    /// The test simulated a power loss with a partial batch or a missing index.
     Damaged,
-    /// A torn batch that a start cut off.
+    /// Recovery truncated a partial batch.
     TornTail,
-    /// The log of a topic whose deletion was cut short.
+    /// The broker set aside the log of a topic whose deletion was interrupted.
     SetAside,
     MetadataSnapshot,
     FileDumped,
 }
 
-/// Every run must reach these, however short it is.
+/// Events that must occur in every run, however short.
 const WANTED: [Event; 12] = [
     Event::Acknowledged,
     Event::Refused,
@@ -54,7 +54,7 @@ const WANTED: [Event; 12] = [
     Event::MetadataSnapshot,
 ];
 
-/// A long run must reach these too.
+/// Additional events that must occur in a long run.
 const WANTED_OF_LONG: [Event; 8] = [
     Event::KilledWhileStarting,
     Event::KilledWhileStopping,
@@ -66,7 +66,7 @@ const WANTED_OF_LONG: [Event; 8] = [
     Event::FileDumped,
 ];
 
-/// The counters.
+/// The number of occurrences of each event.
 #[derive(Debug, Default)]
 pub(crate) struct Events(Mutex<BTreeMap<Event, usize>>);
 
@@ -83,7 +83,7 @@ impl Events {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&event).copied().unwrap_or(0)
     }
 
-    /// What must still happen.
+    /// Returns the required events that have not occurred yet.
     pub(crate) fn missing(&self, is_long: bool) -> Vec<Event> {
         let more = WANTED_OF_LONG.into_iter().filter(|_| is_long);
         WANTED.into_iter().chain(more).filter(|event| self.of(*event) == 0).collect()

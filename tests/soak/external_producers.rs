@@ -1,5 +1,5 @@
-//! Writers that are not ours: franz-go, idempotent, a producer for each codec. They live through every end of the broker
-//! and go on where they were.
+//! External producers: an idempotent franz-go producer for each codec. They survive broker restarts and continue where they
+//! stopped.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
@@ -14,12 +14,12 @@ use crate::events::{Event, Events};
 use crate::ledger::{Ledger, Sent, Ticket};
 use crate::topics::World;
 
-/// Ids of a producer lie in a range of their own.
+/// Size of each producer's range of record ids.
 const IDS_PER_PRODUCER: u64 = 1_000_000_000_000;
-/// Ids of our own writers lie below.
+/// The first writer id of the external producers. Our own writers have lower ids.
 const FIRST_WRITER: u32 = 1000;
 
-/// The process, and the thread that notes what it tells.
+/// The producer process, and the thread that records its output in the ledgers.
 #[derive(Debug)]
 pub(crate) struct Outside {
     child: Child,
@@ -27,42 +27,42 @@ pub(crate) struct Outside {
 }
 
 impl Outside {
-    /// Starts to write to `targets`. `life` tells one process from the next.
+    /// Starts producing to `targets`. `incarnation` distinguishes successive processes.
     pub(crate) fn start(
         address: &str,
-        (seed, life): (u64, u32),
+        (seed, incarnation): (u64, u32),
         targets: &[String],
-        (world, events): (Arc<World>, Arc<Events>),
+        (model, events): (Arc<World>, Arc<Events>),
     ) -> Self {
         let mut command = Command::new(paths::cache().join("clients/franz"));
-        command.args([address, &seed.wrapping_add(life.into()).to_string(), "soak"]).args(targets);
+        command.args([address, &seed.wrapping_add(incarnation.into()).to_string(), "soak"]).args(targets);
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let output = child.stdout.take().unwrap();
-        let reader = thread::spawn(move || read(output, life, &world, &events));
+        let reader = thread::spawn(move || read(output, incarnation, &model, &events));
         Self { child, reader: Some(reader) }
     }
 
-    /// Panics if it has ended, or told what cannot be.
+    /// Panics if the process has exited or has printed invalid output.
     pub(crate) fn assert_alive(&mut self) {
         if self.reader.as_ref().is_some_and(JoinHandle::is_finished) {
             self.reader.take().into_iter().for_each(|reader| reader.join().unwrap());
-            panic!("the outside writers have ended: {:?}", self.child.wait());
+            panic!("the external producers have exited: {:?}", self.child.wait());
         }
     }
 
-    /// Sends it a signal by name: `STOP` makes it pause, `CONT` go on.
+    /// Sends a signal to the process. `STOP` pauses it and `CONT` resumes it.
     pub(crate) fn signal(&self, name: &str) {
         let status = Command::new("kill").arg(format!("-{name}")).arg(self.child.id().to_string()).status();
         assert!(status.is_ok_and(|status| status.success()), "kill -{name}");
     }
 
-    /// Waits until everything is acknowledged. The broker must be there.
+    /// Stops the process and waits until all its records are acknowledged. The broker must be running.
     pub(crate) fn end(mut self) {
         self.assert_alive();
         self.signal("TERM");
         self.signal("CONT");
         let status =
-            eventually("the end of the outside writers", PATIENCE, || self.child.try_wait().ok().flatten());
+            eventually("the exit of the external producers", PATIENCE, || self.child.try_wait().ok().flatten());
         assert!(status.success(), "{status}");
         self.reader.take().into_iter().for_each(|reader| reader.join().unwrap());
     }
@@ -75,7 +75,7 @@ impl Drop for Outside {
     }
 }
 
-fn read(output: ChildStdout, life: u32, world: &World, events: &Events) {
+fn read(output: ChildStdout, incarnation: u32, model: &World, events: &Events) {
     let mut waiting: HashMap<u64, (Arc<Ledger>, Ticket)> = HashMap::new();
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         let fields: Vec<_> = line.split(' ').collect();
@@ -83,21 +83,21 @@ fn read(output: ChildStdout, life: u32, world: &World, events: &Events) {
         let id = number(1);
         match fields[0] {
             "S" => {
-                let ledger = world.of(fields[2], number(3) as usize);
+                let ledger = model.of(fields[2], number(3) as usize);
                 let sent = Sent {
                     content: number(7),
                     timestamp: number(4) as i64,
                     key: (fields[5] != "-").then(|| number(5)),
                     is_tombstone: fields[6] == "true",
-                    writer: FIRST_WRITER + life * 10 + (id / IDS_PER_PRODUCER) as u32,
+                    writer: FIRST_WRITER + incarnation * 10 + (id / IDS_PER_PRODUCER) as u32,
                     number: id,
                 };
-                let ticket = ledger.send(vec![sent], true);
-                waiting.insert(id, (ledger, ticket));
+                let batch_id = ledger.send(vec![sent], true);
+                waiting.insert(id, (ledger, batch_id));
             }
             "A" => {
-                let (ledger, ticket) = waiting.remove(&id).expect("sent before");
-                ledger.acknowledge(ticket, number(2) as i64);
+                let (ledger, batch_id) = waiting.remove(&id).expect("sent before");
+                ledger.acknowledge(batch_id, number(2) as i64);
                 events.count(Event::Acknowledged);
             }
             _ => panic!("{line}"),

@@ -1,4 +1,4 @@
-//! What lies in the data directory when no process has it open.
+//! Inspects and damages the files of the data directory, normally while no broker is running.
 
 use std::collections::HashMap;
 use std::fs;
@@ -9,32 +9,32 @@ use milena_tests::{Dice, dump};
 
 use crate::topics;
 
-/// Whether the data directory, or the folder of a partition, has an entry whose name `is_wanted`.
-pub(crate) fn any(data: &Path, is_wanted: impl Fn(&str) -> bool + Copy) -> bool {
-    let folders = names(data);
-    folders.iter().any(|name| is_wanted(name))
-        || folders.iter().any(|name| names(&data.join(name)).iter().any(|name| is_wanted(name)))
+/// Returns true if the data directory or a partition directory has an entry whose name satisfies `is_match`.
+pub(crate) fn any(data: &Path, is_match: impl Fn(&str) -> bool + Copy) -> bool {
+    let dirs = names(data);
+    dirs.iter().any(|name| is_match(name))
+        || dirs.iter().any(|name| names(&data.join(name)).iter().any(|name| is_match(name)))
 }
 
-/// Names in a folder, none where there is no folder: a broker may be at work in it.
-fn names(folder: &Path) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+/// Returns the names in a directory. A missing directory counts as empty, because a running broker may have removed it.
+fn names(dir: &Path) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// The last segment of every log, by which it is seen that logs roll.
+/// The last segment of every log, used to detect segment rolls.
 #[derive(Debug, Default)]
 pub(crate) struct Segments(HashMap<PathBuf, PathBuf>);
 
 impl Segments {
-    /// How many segments have come since the last look, and are still there.
+    /// Returns the number of segments that were created since the last call and still exist.
     pub(crate) fn count_new(&mut self, data: &Path) -> usize {
         let mut new = 0;
-        for folder in dump::partitions(data) {
-            let mut logs = dump::dumpable(&folder);
+        for dir in dump::partitions(data) {
+            let mut logs = dump::dumpable(&dir);
             logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
             let Some(last) = logs.last().cloned() else { continue };
-            if let Some(before) = self.0.insert(folder, last) {
+            if let Some(before) = self.0.insert(dir, last) {
                 new += logs.iter().filter(|path| **path > before).count();
             }
         }
@@ -42,35 +42,34 @@ impl Segments {
     }
 }
 
-/// Does to the files of a log what a loss of power may do to those that a kill left: a batch that is cut off at its end,
-/// or an index of the active segment that is gone. False where there is nothing to lose: a stop that was complete before
-/// the kill had synced everything.
-pub(crate) fn damage(data: &Path, dice: &mut Dice) -> bool {
+/// Simulates a power loss after a kill: appends a partial batch to a log, or removes an index of its active segment. Returns
+/// false if nothing was damaged. A clean shutdown that completed before the kill has synced everything, so nothing can be lost.
+pub(crate) fn damage(data: &Path, random: &mut Dice) -> bool {
     if data.join(".kafka_cleanshutdown").exists() {
         return false;
     }
-    let folders = dump::partitions(data).into_iter();
-    let is_whole = |folder: &PathBuf| !is_stray(folder) && !is_half_compacted(folder) && has_log(folder);
-    let folders: Vec<_> = folders.filter(is_whole).collect();
-    let active = dump::active_segment(&folders[dice.below(folders.len())]);
-    if dice.percent(50) {
+    let dirs = dump::partitions(data).into_iter();
+    let is_whole = |dir: &PathBuf| !is_stray(dir) && !is_half_compacted(dir) && has_log(dir);
+    let dirs: Vec<_> = dirs.filter(is_whole).collect();
+    let active = dump::active_segment(&dirs[random.below(dirs.len())]);
+    if random.percent(50) {
         let bytes = fs::read(&active).unwrap();
-        let cut = &bytes[..bytes.len().min(TORN_BYTES)];
-        fs::OpenOptions::new().append(true).open(&active).unwrap().write_all(cut).unwrap();
-        return !cut.is_empty();
+        let partial = &bytes[..bytes.len().min(TORN_BYTES)];
+        fs::OpenOptions::new().append(true).open(&active).unwrap().write_all(partial).unwrap();
+        return !partial.is_empty();
     }
-    fs::remove_file(active.with_extension(dice.of(&["index", "timeindex"]))).is_ok()
+    fs::remove_file(active.with_extension(random.of(&["index", "timeindex"]))).is_ok()
 }
 
-/// What is left of a batch that is cut off: less than its header.
+/// Size of a partial batch. It is smaller than a batch header.
 const TORN_BYTES: usize = 40;
 
-/// Has Apache Kafka's tool read everything, and yields how many files that were. After a kill, half of a compaction may
-/// lie in a folder, and a batch that was cut off at the end of a log.
+/// Reads all files with Apache Kafka's DumpLogSegments and returns their number. After a kill, an unfinished compaction and a
+/// partial batch at the end of a log are tolerated.
 pub(crate) fn assert_readable(data: &Path, is_killed: bool) -> usize {
-    let folders = dump::partitions(data).into_iter();
-    let folders = folders.filter(|folder| !is_stray(folder) && (!is_killed || !is_half_compacted(folder)));
-    let files: Vec<PathBuf> = folders.flat_map(|folder| dump::dumpable(&folder)).collect();
+    let dirs = dump::partitions(data).into_iter();
+    let dirs = dirs.filter(|dir| !is_stray(dir) && (!is_killed || !is_half_compacted(dir)));
+    let files: Vec<PathBuf> = dirs.flat_map(|dir| dump::dumpable(&dir)).collect();
     let is_paired = |path: &PathBuf| {
         let is_index =
             path.extension().is_some_and(|extension| extension == "index" || extension == "timeindex");
@@ -79,10 +78,10 @@ pub(crate) fn assert_readable(data: &Path, is_killed: bool) -> usize {
     assert!(is_killed || files.iter().all(is_paired), "an index without its log");
     let files: Vec<PathBuf> = files.into_iter().filter(is_paired).collect();
     let is_fine = |file: &Path, line: &str| {
-        let folder = file.parent().expect("files lie in folders");
-        let is_torn =
-            || is_killed && line.contains(dump::INVALID_TAIL) && dump::active_segment(folder) == file;
-        (has_holes(folder) && (dump::is_hole(line) || dump::is_emptied(line))) || is_torn()
+        let dir = file.parent().expect("a file has a parent directory");
+        let is_partial_write =
+            || is_killed && line.contains(dump::INVALID_TAIL) && dump::active_segment(dir) == file;
+        (has_holes(dir) && (dump::is_hole(line) || dump::is_emptied(line))) || is_partial_write()
     };
     dump::assert_sane_indexes(&files);
     let count = files.len();
@@ -90,21 +89,21 @@ pub(crate) fn assert_readable(data: &Path, is_killed: bool) -> usize {
     count
 }
 
-/// A log of a topic whose deletion was cut short.
-fn is_stray(folder: &Path) -> bool {
-    folder.to_string_lossy().ends_with("-stray")
+/// Returns true for the log of a topic whose deletion was interrupted.
+fn is_stray(dir: &Path) -> bool {
+    dir.to_string_lossy().ends_with("-stray")
 }
 
-fn is_half_compacted(folder: &Path) -> bool {
-    names(folder).iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap"))
+fn is_half_compacted(dir: &Path) -> bool {
+    names(dir).iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap"))
 }
 
-/// A kill may come between the making of a folder and that of its first segment.
-fn has_log(folder: &Path) -> bool {
-    names(folder).iter().any(|name| name.ends_with(".log"))
+/// Returns true if the directory has a segment. A kill can happen after the directory is created and before its first segment is.
+fn has_log(dir: &Path) -> bool {
+    names(dir).iter().any(|name| name.ends_with(".log"))
 }
 
-fn has_holes(folder: &Path) -> bool {
-    let name = folder.file_name().unwrap().to_string_lossy();
+fn has_holes(dir: &Path) -> bool {
+    let name = dir.file_name().unwrap().to_string_lossy();
     name.rsplit_once('-').is_some_and(|(topic, _)| topics::has_holes(topic))
 }

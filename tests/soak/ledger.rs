@@ -1,13 +1,13 @@
-//! What one partition must hold: which records were sent to it, which of them were acknowledged, and which may be gone.
+//! The expected content of one partition: which records were sent, which were acknowledged, and which may have been removed.
 //!
-//! A batch that was sent is in doubt until it is acknowledged or found in the log. What is in doubt may be
-//! there once, as a whole; a producer that tries again gets the offset at which it lies. A record that may rightly be
-//! gone, and is, is forgotten: it must not come back.
+//! A sent batch is in doubt until it is acknowledged or found in the log. Such a batch may appear at most once, and only
+//! completely. A producer that retries it must get the offset at which it was stored. A record that was legitimately removed is
+//! dropped from the ledger and must not reappear.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A record as its sender knows it.
+/// A record as it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sent {
     /// See [`crate::content::fingerprint`].
@@ -15,12 +15,12 @@ pub(crate) struct Sent {
     pub(crate) timestamp: i64,
     pub(crate) key: Option<u64>,
     pub(crate) is_tombstone: bool,
-    /// Who sent it, and the how manieth of this writer it is, more or less: they ascend.
+    /// The writer that sent the record. `number` increases with each record of that writer.
     pub(crate) writer: u32,
     pub(crate) number: u64,
 }
 
-/// A record as the log holds it.
+/// A record as it was read from the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Found {
     pub(crate) offset: i64,
@@ -29,10 +29,10 @@ pub(crate) struct Found {
     pub(crate) key: Option<u64>,
 }
 
-/// The records of batches by base offset and checksum: what was decoded once need not be again.
+/// A cache of decoded batches, by base offset and checksum.
 pub(crate) type Decoded = HashMap<(i64, u32), Vec<Found>>;
 
-/// What was read of a partition, from its start to the end that it had before.
+/// The records read from a partition, from its start offset to the end offset at the beginning of the read.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) start: i64,
@@ -41,7 +41,7 @@ pub(crate) struct Reading {
     pub(crate) now_ms: i64,
 }
 
-/// What the topic's configuration says of the log, above all why records may leave it.
+/// The topic settings that affect the log, especially those that allow records to be removed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Rules {
     pub(crate) compacts: bool,
@@ -49,33 +49,33 @@ pub(crate) struct Rules {
     pub(crate) age_ms_max: Option<i64>,
     /// The broker sets the timestamps.
     pub(crate) stamps: bool,
-    /// No batch may be larger.
+    /// The segment size, which is also the maximum batch size.
     pub(crate) segment_bytes: usize,
 }
 
-/// Stands for a batch that was sent.
+/// Identifies a sent batch.
 pub(crate) type Ticket = u64;
 
-/// See the file.
+/// Tracks the expected content of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     rules: Rules,
     state: Mutex<State>,
-    /// What the last reading has decoded.
+    /// The batches that the last read decoded.
     pub(crate) decoded: Mutex<Decoded>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Acknowledged, or found, and not rightly gone.
+    /// Records that were acknowledged or found in the log, and not legitimately removed since.
     stored: BTreeMap<i64, Sent>,
     doubtful: BTreeMap<Ticket, Doubt>,
-    /// Where each record in doubt is.
+    /// Maps each record in doubt to its batch and its index in that batch.
     places: HashMap<(u64, i64), (Ticket, usize)>,
-    /// Where batches that were not acknowledged yet were found.
+    /// The base offsets of batches that were found in the log before they were acknowledged.
     found: HashMap<Ticket, i64>,
     sent: Ticket,
-    /// Up to where deletion was asked for, and granted.
+    /// The highest offset up to which deletion was requested. `deleted_to` is the highest confirmed one.
     deletable_to: i64,
     deleted_to: i64,
 }
@@ -83,13 +83,13 @@ struct State {
 #[derive(Debug)]
 struct Doubt {
     batch: Vec<Sent>,
-    /// Its producer will try again.
+    /// True if the producer will retry the batch.
     is_retried: bool,
 }
 
 impl Ledger {
-    pub(crate) fn new(rules: Rules) -> Self {
-        Self { rules, ..Self::default() }
+    pub(crate) fn new(policy: Rules) -> Self {
+        Self { rules: policy, ..Self::default() }
     }
 
     pub(crate) fn rules(&self) -> Rules {
@@ -100,27 +100,27 @@ impl Ledger {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To be called before a batch leaves.
+    /// Registers a batch. Must be called before the batch is sent.
     pub(crate) fn send(&self, mut batch: Vec<Sent>, is_retried: bool) -> Ticket {
         let mut state = self.lock();
         state.sent += 1;
-        let ticket = state.sent;
+        let batch_id = state.sent;
         for (index, sent) in batch.iter_mut().enumerate() {
             if self.rules.stamps {
                 sent.timestamp = 0;
             }
-            state.places.insert((sent.content, sent.timestamp), (ticket, index));
+            state.places.insert((sent.content, sent.timestamp), (batch_id, index));
         }
-        state.doubtful.insert(ticket, Doubt { batch, is_retried });
-        ticket
+        state.doubtful.insert(batch_id, Doubt { batch, is_retried });
+        batch_id
     }
 
-    /// The broker gave the batch this offset.
-    pub(crate) fn acknowledge(&self, ticket: Ticket, base: i64) {
+    /// Records that the broker acknowledged the batch with this base offset.
+    pub(crate) fn acknowledge(&self, batch_id: Ticket, base: i64) {
         let mut state = self.lock();
-        match state.found.remove(&ticket) {
-            Some(found) => assert_eq!(found, base, "acknowledged elsewhere than it was found"),
-            None => state.settle(ticket, base),
+        match state.found.remove(&batch_id) {
+            Some(found) => assert_eq!(found, base, "the acknowledged offset differs from the offset in the log"),
+            None => state.settle(batch_id, base),
         }
     }
 
@@ -130,129 +130,130 @@ impl Ledger {
         state.deletable_to = state.deletable_to.max(offset);
     }
 
-    /// They were.
+    /// Records that the broker confirmed the deletion below `offset`.
     pub(crate) fn deleted(&self, offset: i64) {
         let mut state = self.lock();
         state.deleted_to = state.deleted_to.max(offset);
     }
 
-    /// How many records are in the log, as far as is known.
+    /// Returns the number of records that are known to be in the log.
     pub(crate) fn len(&self) -> usize {
         self.lock().stored.len()
     }
 
-    /// An offset that the log reaches, `percent` of the way.
+    /// Returns the offset of the stored record at `percent` of the log's length.
     pub(crate) fn offset_at(&self, percent: usize) -> Option<i64> {
         let state = self.lock();
         state.stored.keys().nth(state.stored.len() * percent / 100).copied()
     }
 
-    /// Compares what is there with what must and may be there, while nobody writes. Records that nobody is known to have sent are told, for
-    /// the news of a sender may be on its way; all else that is wrong panics.
-    pub(crate) fn compare(&self, reading: &Reading) -> Result<(), String> {
+    /// Compares the log with the ledger. No writer may be active. Returns an error for a record without a known sender, because
+    /// the sender's report may still arrive. Panics on any other mismatch.
+    pub(crate) fn compare(&self, contents: &Reading) -> Result<(), String> {
         let mut state = self.lock();
-        state.identify(reading, self.rules.stamps)?;
-        let lost = state.stored.range(reading.end..).next();
-        assert_eq!(lost, None, "lost: the log ends at {}", reading.end);
-        state.assert_ascending(reading);
-        state.forget_gone(reading, &self.rules);
-        assert!(state.deleted_to <= reading.start, "deleted records below {} are back", state.deleted_to);
+        state.identify(contents, self.rules.stamps)?;
+        let lost = state.stored.range(contents.end..).next();
+        assert_eq!(lost, None, "lost: the log ends at {}", contents.end);
+        state.assert_ascending(contents);
+        state.forget_gone(contents, &self.rules);
+        assert!(state.deleted_to <= contents.start, "deleted records below {} are back", state.deleted_to);
         Ok(())
     }
 
-    /// No request of before is on its way any more: what nobody will try again can no longer arrive.
+    /// Drops the batches in doubt that will not be retried. Call it only when no earlier request can still arrive.
     pub(crate) fn settle_doubts(&self) {
         let mut state = self.lock();
         let doubtful = state.doubtful.iter().filter(|(_, doubt)| !doubt.is_retried);
-        let over: Vec<_> = doubtful.map(|(ticket, _)| *ticket).collect();
-        for ticket in over {
-            state.drop_doubt(ticket);
+        let over: Vec<_> = doubtful.map(|(batch_id, _)| *batch_id).collect();
+        for batch_id in over {
+            state.drop_doubt(batch_id);
         }
     }
 }
 
 impl State {
-    fn drop_doubt(&mut self, ticket: Ticket) -> Option<Doubt> {
-        let doubt = self.doubtful.remove(&ticket)?;
+    fn drop_doubt(&mut self, batch_id: Ticket) -> Option<Doubt> {
+        let doubt = self.doubtful.remove(&batch_id)?;
         for sent in &doubt.batch {
-            let place = (sent.content, sent.timestamp);
-            if self.places.get(&place).is_some_and(|(owner, _)| *owner == ticket) {
-                self.places.remove(&place);
+            let key = (sent.content, sent.timestamp);
+            if self.places.get(&key).is_some_and(|(owner, _)| *owner == batch_id) {
+                self.places.remove(&key);
             }
         }
         Some(doubt)
     }
 
-    /// The batch lies at `base`.
-    fn settle(&mut self, ticket: Ticket, base: i64) {
-        let Some(doubt) = self.drop_doubt(ticket) else { return };
+    /// Records that the batch is stored at offset `base`.
+    fn settle(&mut self, batch_id: Ticket, base: i64) {
+        let Some(doubt) = self.drop_doubt(batch_id) else { return };
         for (offset, sent) in (base..).zip(doubt.batch) {
             let before = self.stored.insert(offset, sent);
-            assert_eq!(before, None, "offset {offset} was given twice, now to {sent:?}");
+            assert_eq!(before, None, "offset {offset} was assigned twice, now to {sent:?}");
         }
     }
 
-    fn identify(&mut self, reading: &Reading, stamps: bool) -> Result<(), String> {
-        for found in &reading.records {
+    fn identify(&mut self, contents: &Reading, stamps: bool) -> Result<(), String> {
+        for found in &contents.records {
             let timestamp = if stamps { 0 } else { found.timestamp };
-            let (offset, seen) = (found.offset, (found.content, timestamp));
+            let (offset, actual) = (found.offset, (found.content, timestamp));
             if !self.stored.contains_key(&offset) {
-                let Some((ticket, index)) = self.places.get(&seen).copied() else {
-                    return Err(format!("nobody sent {found:?}"));
+                let Some((batch_id, index)) = self.places.get(&actual).copied() else {
+                    return Err(format!("no writer sent {found:?}"));
                 };
                 let base = offset - index as i64;
-                let is_retried = self.doubtful[&ticket].is_retried;
-                self.settle(ticket, base);
+                let is_retried = self.doubtful[&batch_id].is_retried;
+                self.settle(batch_id, base);
                 if is_retried {
-                    self.found.insert(ticket, base);
+                    self.found.insert(batch_id, base);
                 }
             }
             let sent = &self.stored[&offset];
-            assert_eq!((sent.content, sent.timestamp), seen, "at {offset}: {found:?} instead of {sent:?}");
+            assert_eq!((sent.content, sent.timestamp), actual, "at {offset}: {found:?} instead of {sent:?}");
         }
         Ok(())
     }
 
-    /// Every writer's records stand in the order in which it sent them.
-    fn assert_ascending(&self, reading: &Reading) {
+    /// Asserts that each writer's records are in the order in which it sent them.
+    fn assert_ascending(&self, contents: &Reading) {
         let mut last: HashMap<u32, u64> = HashMap::new();
-        for found in &reading.records {
+        for found in &contents.records {
             let sent = &self.stored[&found.offset];
             let before = last.insert(sent.writer, sent.number);
             assert!(before < Some(sent.number), "{sent:?} at {} after number {before:?}", found.offset);
         }
     }
 
-    /// Forgets what may be gone and is.
-    fn forget_gone(&mut self, reading: &Reading, rules: &Rules) {
-        let mut present = reading.records.iter().map(|found| found.offset).peekable();
-        let mut gone = Vec::new();
-        for offset in self.stored.range(..reading.end).map(|(offset, _)| *offset) {
+    /// Removes the records that are missing from the log, and asserts that their removal was legitimate.
+    fn forget_gone(&mut self, contents: &Reading, policy: &Rules) {
+        let mut present = contents.records.iter().map(|found| found.offset).peekable();
+        let mut missing = Vec::new();
+        for offset in self.stored.range(..contents.end).map(|(offset, _)| *offset) {
             while present.next_if(|next| *next < offset).is_some() {}
             if present.next_if_eq(&offset).is_none() {
-                gone.push(offset);
+                missing.push(offset);
             }
         }
         let last: HashMap<u64, i64> =
             self.stored.iter().filter_map(|(offset, sent)| Some((sent.key?, *offset))).collect();
-        for offset in &gone {
+        for offset in &missing {
             let sent = &self.stored[offset];
-            let is_excused = *offset < self.deletable_to
-                || (rules.compacts && self.is_superseded(*offset, sent, &last))
-                || (*offset < reading.start && rules.retires(sent, reading.now_ms));
-            assert!(is_excused, "lost: {sent:?} at {offset}; the log starts at {}", reading.start);
+            let is_legitimate = *offset < self.deletable_to
+                || (policy.compacts && self.is_superseded(*offset, sent, &last))
+                || (*offset < contents.start && policy.retires(sent, contents.now_ms));
+            assert!(is_legitimate, "lost: {sent:?} at {offset}; the log starts at {}", contents.start);
         }
-        if rules.compacts {
-            for found in &reading.records {
+        if policy.compacts {
+            for found in &contents.records {
                 let newest = found.key.and_then(|key| last.get(&key)).copied().unwrap_or(found.offset);
-                let is_back = newest > found.offset && gone.binary_search(&newest).is_ok();
-                assert!(!is_back, "{found:?} is there, and what followed it at {newest} is not");
+                let is_back = newest > found.offset && missing.binary_search(&newest).is_ok();
+                assert!(!is_back, "{found:?} is present, but the newer record with its key at {newest} is missing");
             }
         }
-        self.stored.retain(|offset, _| gone.binary_search(offset).is_err());
+        self.stored.retain(|offset, _| missing.binary_search(offset).is_err());
     }
 
-    /// A later record of the same key is there, or it says that there is none.
+    /// Returns true if compaction may remove the record: it is a tombstone, or a later record with its key exists or may have
+    /// existed.
     fn is_superseded(&self, offset: i64, sent: &Sent, last: &HashMap<u64, i64>) -> bool {
         let Some(key) = sent.key else { return false };
         let mut doubtful = self.doubtful.values().flat_map(|doubt| &doubt.batch);
@@ -263,7 +264,7 @@ impl State {
 }
 
 impl Rules {
-    /// Whether retention may have deleted the record by now.
+    /// Returns true if retention may have deleted the record by now.
     fn retires(&self, sent: &Sent, now_ms: i64) -> bool {
         self.bounds_bytes || self.age_ms_max.is_some_and(|max| sent.timestamp < now_ms - max)
     }

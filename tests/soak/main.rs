@@ -1,13 +1,15 @@
-//! A broker lives through a long and mixed life, and what it acknowledged is there at every start, once and in order.
+//! Soak test: a broker runs a long, mixed workload with many restarts. After every start, each acknowledged record must be
+//! present exactly once and in order.
 //!
-//! A run is made of a seed and a time: `make soak SEED=7 SOAK_SECONDS=600`. The seed decides what is done, how much of
-//! it before each end of the process, and how that end comes; how requests meet each other is up to the machine.
-//! franz-go and writers of our own write with every codec to topics of every kind, while records are deleted, topics
-//! come and go, partitions are added and groups commit. The process is killed or stopped, also while it compacts,
-//! deletes, starts or stops. After a start everything that is served is compared with what was acknowledged (`ledger`),
-//! and every so often Apache Kafka's DumpLogSegments reads all files. At the end Apache Kafka serves the same.
+//! A run is defined by a seed and a duration: `make soak SEED=7 SOAK_SECONDS=600`. The seed selects the operations, the amount of
+//! work in each stage, and how the process ends. The interleaving of requests is not deterministic.
+//!
+//! franz-go and our own writers produce with every codec to topics of every kind. Meanwhile records are deleted, topics are
+//! recreated, partitions are added and groups commit offsets. The process is killed or stopped, also during compaction, deletion,
+//! startup and shutdown. After each start, the served records are compared with the acknowledged ones (`ledger`). Apache Kafka's
+//! DumpLogSegments periodically reads all files. At the end, Apache Kafka must serve the same records from the same files.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic is the right way to fail a test")]
 
 use std::str::FromStr;
 use std::time::{Duration, Instant};
@@ -26,11 +28,11 @@ mod stages;
 mod topics;
 mod writer;
 
-/// How long any step may take on a busy machine.
+/// Time limit for any single step, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// How much longer than asked for a run may go on until everything has happened once.
+/// Maximum extra time for a run in which a required event has not occurred yet.
 const EXTENSION: Duration = Duration::from_secs(300);
-/// A run of this length reaches everything.
+/// A run of at least this length must also produce the rare events.
 const LONG: Duration = Duration::from_secs(300);
 const SEED: u64 = 1;
 const SECONDS: u64 = 10;
@@ -39,16 +41,16 @@ const SECONDS: u64 = 10;
 fn acknowledged_records_outlive_everything() {
     let (seed, seconds) = (setting("SEED", SEED), setting("SECONDS", SECONDS));
     eprintln!("seed {seed}, {seconds} seconds");
-    let (started, wanted) = (Instant::now(), Duration::from_secs(seconds));
-    let mut life = Life::begin(seed, wanted >= LONG);
-    while started.elapsed() < wanted || (life.is_poor() && started.elapsed() < wanted + EXTENSION) {
-        life.stage();
+    let (started, duration) = (Instant::now(), Duration::from_secs(seconds));
+    let mut soak = Life::begin(seed, duration >= LONG);
+    while started.elapsed() < duration || (soak.is_poor() && started.elapsed() < duration + EXTENSION) {
+        soak.stage();
     }
-    life.end().hand_over();
+    soak.end().hand_over();
     eprintln!("seed {seed} ended after {:?}", started.elapsed());
 }
 
-fn setting<T: FromStr>(name: &str, otherwise: T) -> T {
+fn setting<T: FromStr>(name: &str, default: T) -> T {
     let value = std::env::var(format!("MILENA_SOAK_{name}")).ok();
-    value.and_then(|value| value.parse().ok()).unwrap_or(otherwise)
+    value.and_then(|value| value.parse().ok()).unwrap_or(default)
 }

@@ -1,4 +1,4 @@
-//! The stages of a run: a start, a comparison, work, an end.
+//! The stages of a run. Each stage starts the broker, verifies its data, runs the workload, and ends the process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use crate::topics::World;
 use crate::writer::{Scene, Writer};
 use crate::{PATIENCE, administrator};
 
-/// Background work comes all the time, and slowly enough to be cut.
+/// Broker settings that make background work frequent, and slow enough to be interrupted.
 const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.backoff.ms", "50"),
     ("log.cleaner.io.max.bytes.per.second", "4000000"),
@@ -32,13 +32,13 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 const WRITERS: u32 = 3;
-/// The outside writers end in order after so many stages, and others begin.
+/// The external producers are stopped cleanly and restarted after this many stages.
 const STAGES_OF_OUTSIDE: u64 = 20;
-/// Every so many stages all files are read by Apache Kafka's tool.
+/// Apache Kafka's tool reads all files after this many stages.
 const STAGES_OF_DUMP: u64 = 8;
-/// Acknowledgements in a stage.
+/// Maximum number of acknowledgements in a stage.
 const PROGRESS_MAX: usize = 3000;
-/// What the log says of what happens in the background.
+/// Broker log messages that indicate background events.
 const TOLD: &[(&str, Event)] = &[
     ("log compacted", Event::Compacted),
     ("deleted old segments", Event::Retired),
@@ -47,7 +47,7 @@ const TOLD: &[(&str, Event)] = &[
     ("wrote a metadata snapshot", Event::MetadataSnapshot),
 ];
 
-/// See the file.
+/// The state of a soak run across all its stages.
 #[derive(Debug)]
 pub(crate) struct Life {
     seed: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Life {
     segments: Segments,
 }
 
-/// Tells the threads of a stage that it is over, also when the stage fails.
+/// Signals the threads of a stage to stop when it is dropped, even if the stage panics.
 struct Curtain<'a>(&'a AtomicBool);
 
 impl Drop for Curtain<'_> {
@@ -76,15 +76,15 @@ impl Drop for Life {
     fn drop(&mut self) {
         if thread::panicking() {
             self.broker.kill();
-            let kept = std::env::temp_dir().join(format!("milena-soak-{}", self.broker.process().id()));
-            let is_kept = std::fs::rename(self.broker.data(), &kept).is_ok();
-            eprintln!("data directory kept in {}: {is_kept}", kept.display());
+            let saved = std::env::temp_dir().join(format!("milena-soak-{}", self.broker.process().id()));
+            let is_saved = std::fs::rename(self.broker.data(), &saved).is_ok();
+            eprintln!("data directory kept in {}: {is_saved}", saved.display());
         }
     }
 }
 
 impl Life {
-    /// A long run has more to show.
+    /// Starts a run. A long run requires more event types.
     pub(crate) fn begin(seed: u64, is_long: bool) -> Self {
         Self {
             seed,
@@ -100,21 +100,21 @@ impl Life {
         }
     }
 
-    /// Whether something has not happened yet that must.
+    /// Returns true if a required event has not occurred yet.
     pub(crate) fn is_poor(&self) -> bool {
         !self.events.missing(self.is_long).is_empty()
     }
 
-    /// From a start to an end.
+    /// Runs one stage, from the start of the broker to its end.
     pub(crate) fn stage(&mut self) {
         self.stage += 1;
-        let mut dice = Dice::new(self.seed, self.stage << 8);
-        if !self.is_running && dice.percent(20) {
-            ending::cut_start(&mut self.broker, &mut dice, &self.events);
+        let mut random = Dice::new(self.seed, self.stage << 8);
+        if !self.is_running && random.percent(20) {
+            ending::cut_start(&mut self.broker, &mut random, &self.events);
             self.take_notes();
         }
-        let progress = if dice.percent(10) { 0 } else { dice.below(PROGRESS_MAX) };
-        let ending = Ending::random(&mut dice);
+        let progress = if random.percent(10) { 0 } else { random.below(PROGRESS_MAX) };
+        let ending = Ending::random(&mut random);
         eprintln!("stage {}: {progress} acknowledgements, then {ending:?}", self.stage);
         let started = Instant::now();
         self.start();
@@ -127,16 +127,16 @@ impl Life {
         if self.stage.is_multiple_of(STAGES_OF_DUMP) {
             self.dump(!ending.is_orderly());
         }
-        if !ending.is_orderly() && dice.percent(40) && files::damage(&self.broker.data(), &mut dice) {
+        if !ending.is_orderly() && random.percent(40) && files::damage(&self.broker.data(), &mut random) {
             self.events.count(Event::Damaged);
         }
     }
 
-    /// Ends the run in order.
+    /// Ends the run with a clean shutdown.
     pub(crate) fn end(mut self) -> Self {
         self.start();
-        let outside = self.outside.take().expect("begun with the first stage");
-        outside.end();
+        let producers = self.outside.take().expect("started in the first stage");
+        producers.end();
         self.world.assert_served(&mut self.client());
         self.broker.stop();
         self.events.count(Event::OrderlyStop);
@@ -147,7 +147,7 @@ impl Life {
         self
     }
 
-    /// Has Apache Kafka serve what the run has left.
+    /// Starts Apache Kafka on the run's data directory and verifies the records that it serves.
     pub(crate) fn hand_over(mut self) {
         self.broker.restart_as(Flavor::Kafka).unwrap();
         self.world.assert_served(&mut self.client());
@@ -158,7 +158,7 @@ impl Life {
         Client::connect(&self.broker.bootstrap()).unwrap()
     }
 
-    /// Starts the broker, unless it runs, and compares what it serves with what was acknowledged.
+    /// Starts the broker if it is not running, and compares the served records with the acknowledged ones.
     fn start(&mut self) {
         if !self.is_running {
             self.broker.restart().unwrap();
@@ -171,54 +171,54 @@ impl Life {
     }
 
     fn renew_outside(&mut self) {
-        let life = self.stage / STAGES_OF_OUTSIDE;
+        let incarnation = self.stage / STAGES_OF_OUTSIDE;
         if self.stage.is_multiple_of(STAGES_OF_OUTSIDE) {
             self.outside.take().into_iter().for_each(Outside::end);
         }
         let (address, targets) = (self.broker.bootstrap(), self.world.outside_targets());
         let shared = (self.world.clone(), self.events.clone());
-        let outside = self
+        let producers = self
             .outside
-            .get_or_insert_with(|| Outside::start(&address, (self.seed, life as u32), &targets, shared));
-        outside.assert_alive();
-        outside.signal("CONT");
+            .get_or_insert_with(|| Outside::start(&address, (self.seed, incarnation as u32), &targets, shared));
+        producers.assert_alive();
+        producers.signal("CONT");
     }
 
-    /// Lets everybody work until so much was acknowledged and the end comes. The outside writers pause then, so that
-    /// what is to be compared does not grow with the time that it takes.
+    /// Runs all workers until `progress` more acknowledgements have arrived, then ends the broker. The external producers are
+    /// then paused, so that the data to verify does not grow while the verification runs.
     fn work(&mut self, progress: usize, ending: Ending) {
         let (address, is_over) = (self.broker.bootstrap(), AtomicBool::new(false));
-        let scene = Scene { address: &address, world: &self.world, events: &self.events, is_over: &is_over };
-        let dice = |thread: u32| Dice::new(self.seed, (self.stage << 8) + u64::from(thread) + 1);
+        let fixture = Scene { address: &address, world: &self.world, events: &self.events, is_over: &is_over };
+        let random = |thread: u32| Dice::new(self.seed, (self.stage << 8) + u64::from(thread) + 1);
         thread::scope(|scope| {
-            let _curtain = Curtain(&is_over);
+            let _stop_guard = Curtain(&is_over);
             let writers = self.writers.iter_mut().zip(0..);
             let mut workers: Vec<_> = writers
-                .map(|(writer, number)| scope.spawn(move || writer.run(scene, dice(number))))
+                .map(|(writer, number)| scope.spawn(move || writer.run(fixture, random(number))))
                 .collect();
-            workers.push(scope.spawn(move || administrator::run(scene, dice(WRITERS))));
-            let wanted = self.events.of(Event::Acknowledged) + progress;
+            workers.push(scope.spawn(move || administrator::run(fixture, random(WRITERS))));
+            let target = self.events.of(Event::Acknowledged) + progress;
             let deadline = Instant::now() + PATIENCE;
-            while self.events.of(Event::Acknowledged) < wanted {
-                if let Some(place) = workers.iter().position(thread::ScopedJoinHandle::is_finished) {
-                    panic!("a worker has ended: {:?}", workers.swap_remove(place).join());
+            while self.events.of(Event::Acknowledged) < target {
+                if let Some(index) = workers.iter().position(thread::ScopedJoinHandle::is_finished) {
+                    panic!("a worker has ended: {:?}", workers.swap_remove(index).join());
                 }
                 self.outside.iter_mut().for_each(Outside::assert_alive);
-                assert!(Instant::now() < deadline, "nothing goes on");
+                assert!(Instant::now() < deadline, "the workload makes no progress");
                 thread::sleep(Duration::from_millis(2));
             }
             ending.bring(&mut self.broker, &self.events);
         });
-        self.outside.iter().for_each(|outside| outside.signal("STOP"));
+        self.outside.iter().for_each(|producers| producers.signal("STOP"));
     }
 
-    /// Counts what the ended process has told and left.
+    /// Counts the events in the ended process's log and in the files that it left.
     fn take_notes(&mut self) {
         let data = self.broker.data();
         for line in self.broker.process().lines() {
             assert!(!line.contains("ERROR") && !line.contains("panicked"), "{line}");
-            let told = TOLD.iter().filter(|(words, _)| line.contains(words));
-            told.for_each(|(_, event)| self.events.count(*event));
+            let events = TOLD.iter().filter(|(words, _)| line.contains(words));
+            events.for_each(|(_, event)| self.events.count(*event));
         }
         self.events.add(Event::Rolled, self.segments.count_new(&data));
         if files::any(&data, |name| name.ends_with(".cleaned") || name.ends_with(".swap")) {

@@ -1,4 +1,4 @@
-//! The topics that live in the broker, each of another kind, and what must be found of them after a start.
+//! The test's topics, each with a different configuration, and their expected content after a start.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,17 +11,17 @@ use crate::PATIENCE;
 use crate::client::{Client, Place};
 use crate::ledger::{Ledger, Rules};
 
-/// A kind of topic. Segments are small, so that logs roll all the time, by every rule there is.
+/// A topic definition. Segments are small, so that logs roll often and for every possible reason.
 #[derive(Debug)]
 pub(crate) struct Kind {
     pub(crate) name: &'static str,
     partitions: i32,
     configs: &'static [(&'static str, &'static str)],
-    /// It is deleted and created again.
+    /// True if the test deletes and recreates the topic.
     pub(crate) is_mortal: bool,
 }
 
-/// What the outside writers write to: their topics keep their partitions and their lives.
+/// The topics of the external producers. They are never recreated and never get more partitions.
 const OUTSIDE: [&str; 3] = ["plain", "compacted", "sized"];
 const GROUPS: [&str; 2] = ["readers", "watchers"];
 const PARTITIONS_MAX: usize = 6;
@@ -102,7 +102,7 @@ const KINDS: &[Kind] = &[
     },
 ];
 
-/// What is changed of topics while they live: nothing by which records may leave a log that could not before.
+/// The config changes that the test applies. None of them allows a new reason for removing records.
 const CHANGES: &[(&str, &str, &[&str])] = &[
     ("plain", "compression.type", &["producer", "gzip", "snappy", "lz4", "zstd", "uncompressed"]),
     ("plain", "internal.segment.bytes", &["200000", "500000"]),
@@ -132,7 +132,7 @@ impl Kind {
         }
     }
 
-    /// Its records cannot be deleted by a client.
+    /// Returns true if the topic is only compacted, so that clients cannot delete its records.
     pub(crate) fn is_compacted_only(&self) -> bool {
         self.config("cleanup.policy") == Some("compact")
     }
@@ -142,13 +142,13 @@ impl Kind {
     }
 }
 
-/// Whether offsets may be missing within the logs of a topic.
+/// Returns true if the topic's logs can have gaps in their offsets.
 pub(crate) fn has_holes(topic: &str) -> bool {
     let kind = KINDS.iter().find(|kind| kind.name == topic);
     kind.map_or(topic.starts_with("__consumer"), |kind| kind.rules().compacts)
 }
 
-/// A topic in its present life.
+/// The current incarnation of a topic.
 #[derive(Debug)]
 struct Topic {
     kind: &'static Kind,
@@ -156,10 +156,10 @@ struct Topic {
     ledgers: Vec<Arc<Ledger>>,
 }
 
-/// By group, topic and partition, the last commit that was acknowledged, and the last one that was asked for.
+/// The last acknowledged and the last requested commit, by group, topic and partition.
 type Commits = BTreeMap<(&'static str, &'static str, i32), (i64, i64)>;
 
-/// Topics, and what groups have committed.
+/// The expected state of the cluster: its topics and the committed offsets of its groups.
 #[derive(Debug, Default)]
 pub(crate) struct World {
     topics: Mutex<Vec<Topic>>,
@@ -171,20 +171,20 @@ impl World {
         self.topics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes over what there is, after a start: a change that was not answered may have been made or not. Creates what
-    /// is missing.
+    /// Updates the model from the broker after a start, because a change without a response may or may not have been applied.
+    /// Creates missing topics.
     pub(crate) fn take_over(&self, client: &mut Client) {
         let mut topics = self.topics();
         for kind in KINDS {
-            let place = topics.iter().position(|topic| topic.kind.name == kind.name);
-            let known = place.map(|place| &topics[place]);
+            let position = topics.iter().position(|topic| topic.kind.name == kind.name);
+            let known = position.map(|position| &topics[position]);
             let found = client.describe(kind.name).unwrap();
             let is_same = known.is_some_and(|known| found.is_some_and(|(id, _)| id == known.id));
             assert!(is_same || known.is_none() || kind.is_mortal, "{} is gone", kind.name);
             if !is_same {
                 let topic = begin(kind, client);
-                match place {
-                    Some(place) => topics[place] = topic,
+                match position {
+                    Some(position) => topics[position] = topic,
                     None => topics.push(topic),
                 }
             }
@@ -195,22 +195,22 @@ impl World {
         }
     }
 
-    /// A partition that `wanted` likes.
-    pub(crate) fn any(&self, dice: &mut Dice, wanted: impl Fn(&Kind) -> bool) -> (Place, Arc<Ledger>) {
+    /// Returns a random partition of a topic that matches `filter`.
+    pub(crate) fn any(&self, random: &mut Dice, filter: impl Fn(&Kind) -> bool) -> (Place, Arc<Ledger>) {
         let topics = self.topics();
-        let fitting: Vec<_> = topics.iter().filter(|topic| wanted(topic.kind)).collect();
-        let topic = fitting[dice.below(fitting.len())];
-        let index = dice.below(topic.ledgers.len());
+        let fitting: Vec<_> = topics.iter().filter(|topic| filter(topic.kind)).collect();
+        let topic = fitting[random.below(fitting.len())];
+        let index = random.below(topic.ledgers.len());
         (topic.place(index), topic.ledgers[index].clone())
     }
 
-    /// Every partition.
+    /// Returns all partitions.
     pub(crate) fn all(&self) -> Vec<(Place, Arc<Ledger>)> {
         let topics = self.topics();
-        let places = topics.iter().flat_map(|topic| {
+        let partitions = topics.iter().flat_map(|topic| {
             topic.ledgers.iter().enumerate().map(|(index, ledger)| (topic.place(index), ledger.clone()))
         });
-        places.collect()
+        partitions.collect()
     }
 
     pub(crate) fn of(&self, topic: &str, index: usize) -> Arc<Ledger> {
@@ -218,7 +218,7 @@ impl World {
         topics.iter().find(|known| known.kind.name == topic).unwrap().ledgers[index].clone()
     }
 
-    /// What the outside writers are told of their topics.
+    /// Returns the topic arguments for the external producers.
     pub(crate) fn outside_targets(&self) -> Vec<String> {
         let topics = self.topics();
         let targets = topics.iter().filter(|topic| topic.kind.is_outside()).map(|topic| {
@@ -228,21 +228,21 @@ impl World {
         targets.collect()
     }
 
-    /// Whether a client may delete records of the topic.
-    pub(crate) fn deletes(&self, place: Place) -> bool {
-        self.topics().iter().any(|topic| topic.id == place.id && !topic.kind.is_compacted_only())
+    /// Returns true if a client may delete records of the topic.
+    pub(crate) fn deletes(&self, partition: Place) -> bool {
+        self.topics().iter().any(|topic| topic.id == partition.id && !topic.kind.is_compacted_only())
     }
 
-    /// Whether the partition's topic still lives.
-    pub(crate) fn lives(&self, place: Place) -> bool {
-        self.topics().iter().any(|topic| topic.id == place.id)
+    /// Returns true if the partition's topic still exists.
+    pub(crate) fn lives(&self, partition: Place) -> bool {
+        self.topics().iter().any(|topic| topic.id == partition.id)
     }
 
-    /// Deletes a topic and creates it anew.
-    pub(crate) fn recreate(&self, dice: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (place, _) = self.any(dice, |kind| kind.is_mortal);
-        client.delete_topic(place.topic)?;
-        let kind = KINDS.iter().find(|kind| kind.name == place.topic).unwrap();
+    /// Deletes a topic and creates it again.
+    pub(crate) fn recreate(&self, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
+        let (partition, _) = self.any(random, |kind| kind.is_mortal);
+        client.delete_topic(partition.topic)?;
+        let kind = KINDS.iter().find(|kind| kind.name == partition.topic).unwrap();
         let Some(id) = client.create_topic(kind.name, kind.partitions, kind.configs)? else {
             return Ok(false);
         };
@@ -252,32 +252,32 @@ impl World {
         Ok(true)
     }
 
-    /// Adds a partition to a topic, unless it has as many as it may. False where it does.
-    pub(crate) fn grow(&self, dice: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (place, _) = self.any(dice, |kind| !kind.is_outside());
-        let count = self.all().iter().filter(|(known, _)| known.id == place.id).count() + 1;
+    /// Adds a partition to a topic. Returns false if the topic already has the maximum number.
+    pub(crate) fn grow(&self, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
+        let (partition, _) = self.any(random, |kind| !kind.is_outside());
+        let count = self.all().iter().filter(|(known, _)| known.id == partition.id).count() + 1;
         if count > PARTITIONS_MAX {
             return Ok(false);
         }
-        client.grow(place.topic, count as i32)?;
-        self.topics().iter_mut().filter(|topic| topic.id == place.id).for_each(|topic| topic.grow(count));
+        client.grow(partition.topic, count as i32)?;
+        self.topics().iter_mut().filter(|topic| topic.id == partition.id).for_each(|topic| topic.grow(count));
         Ok(true)
     }
 
     /// Changes a topic's configuration.
-    pub(crate) fn reconfigure(dice: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (topic, name, values) = dice.of(CHANGES);
-        client.configure(topic, (name, dice.of(values)))?;
+    pub(crate) fn reconfigure(random: &mut Dice, client: &mut Client) -> io::Result<bool> {
+        let (topic, name, values) = random.of(CHANGES);
+        client.configure(topic, (name, random.of(values)))?;
         Ok(true)
     }
 
-    /// Commits an offset that is greater than the one before. False where the coordinator was not there.
-    pub(crate) fn commit(&self, dice: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (place, _) = self.any(dice, |kind| !kind.is_mortal);
-        let key = (dice.of(&GROUPS), place.topic, place.index);
-        let next = self.commits().get(&key).map_or(1, |(_, asked)| asked + 1);
+    /// Commits an offset that is greater than the previous one. Returns false if the coordinator was not available.
+    pub(crate) fn commit(&self, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
+        let (partition, _) = self.any(random, |kind| !kind.is_mortal);
+        let key = (random.of(&GROUPS), partition.topic, partition.index);
+        let next = self.commits().get(&key).map_or(1, |(_, requested)| requested + 1);
         self.commits().entry(key).or_insert((-1, next)).1 = next;
-        let is_done = client.commit(key.0, place, next)?;
+        let is_done = client.commit(key.0, partition, next)?;
         if is_done {
             self.commits().entry(key).and_modify(|(acknowledged, _)| *acknowledged = next);
         }
@@ -288,48 +288,48 @@ impl World {
         self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Compares everything that is served with what must and may be. Senders tell their news while it is awaited.
+    /// Compares all served records and committed offsets with the model. Waits for senders' reports that are still outstanding.
     pub(crate) fn assert_served(&self, client: &mut Client) {
-        for (place, ledger) in self.all() {
-            let reading = client.read(place, &mut ledger.decoded.lock().unwrap());
-            let mut strange = String::new();
-            let outcome = eventually_known(&mut strange, || ledger.compare(&reading));
-            assert!(outcome, "{place:?}: {strange}");
+        for (partition_ref, ledger) in self.all() {
+            let contents = client.read(partition_ref, &mut ledger.decoded.lock().unwrap());
+            let mut unknown = String::new();
+            let outcome = eventually_known(&mut unknown, || ledger.compare(&contents));
+            assert!(outcome, "{partition_ref:?}: {unknown}");
             ledger.settle_doubts();
         }
         for group in GROUPS {
             let committed = client.committed(group);
-            for ((_, topic, index), (acknowledged, asked)) in
+            for ((_, topic, index), (acknowledged, requested)) in
                 self.commits().range((group, "", 0)..).take_while(|(key, _)| key.0 == group)
             {
                 let found = committed.iter().find(|(name, partition, _)| name == topic && partition == index);
                 let found = found.map_or(-1, |(_, _, offset)| *offset);
                 assert!(
-                    (*acknowledged..=*asked).contains(&found),
-                    "{group} at {found} of {topic}-{index}, not {acknowledged} to {asked}"
+                    (*acknowledged..=*requested).contains(&found),
+                    "{group} at {found} of {topic}-{index}, not {acknowledged} to {requested}"
                 );
             }
         }
     }
 }
 
-/// Waits until `compare` knows all; leaves in `strange` what it does not.
-fn eventually_known(strange: &mut String, mut compare: impl FnMut() -> Result<(), String>) -> bool {
-    let mut looks = 0;
-    eventually("news of the senders", PATIENCE, || {
-        looks += 1;
+/// Retries `compare` until the sender of every record is known. On failure, stores the last error in `unknown`.
+fn eventually_known(unknown: &mut String, mut compare: impl FnMut() -> Result<(), String>) -> bool {
+    let mut attempts = 0;
+    eventually("the reports of the senders", PATIENCE, || {
+        attempts += 1;
         match compare() {
             Ok(()) => Some(true),
-            Err(_) if looks < NEWS_LOOKS_MAX => None,
-            Err(what) => {
-                *strange = what;
+            Err(_) if attempts < NEWS_LOOKS_MAX => None,
+            Err(error) => {
+                *unknown = error;
                 Some(false)
             }
         }
     })
 }
 
-/// How often it is looked whether the sender of a record is known by now; a look every 20 ms.
+/// Maximum number of attempts to find the sender of a record, one every 20 ms.
 const NEWS_LOOKS_MAX: u32 = 1000;
 
 impl Topic {
@@ -350,7 +350,7 @@ impl Topic {
     }
 }
 
-/// Creates the topic, or takes it as it was created without an answer.
+/// Creates the topic, or uses the existing one if an earlier request created it without a response.
 fn begin(kind: &'static Kind, client: &mut Client) -> Topic {
     let created = client.create_topic(kind.name, kind.partitions, kind.configs).unwrap();
     let id = created.or_else(|| client.describe(kind.name).unwrap().map(|(id, _)| id));

@@ -1,5 +1,5 @@
-//! Writers that speak frames: with idempotence or without, with every codec and acks, one batch at a time. A writer
-//! outlives the broker: what was not acknowledged is sent again when it is back, if the broker can tell a retry.
+//! Writers that use the protocol directly, one batch at a time: with and without idempotence, with every codec and every `acks`
+//! value. A writer survives broker restarts. If it is idempotent, it retries its unacknowledged batch after the restart.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,7 +21,7 @@ use crate::topics::World;
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// A batch of which nobody knows whether it was appended.
+/// A batch that may or may not have been appended.
 #[derive(Debug)]
 struct Pending {
     place: Place,
@@ -30,7 +30,7 @@ struct Pending {
     batch: Bytes,
 }
 
-/// See the file.
+/// A producer whose state survives broker restarts.
 #[derive(Debug)]
 pub(crate) struct Writer {
     id: u32,
@@ -40,7 +40,7 @@ pub(crate) struct Writer {
     pending: Option<Pending>,
 }
 
-/// What all writers share.
+/// The state that all writers share.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scene<'a> {
     pub(crate) address: &'a str,
@@ -60,23 +60,23 @@ impl Writer {
         Self { id, number: 0, producer: None, sequences: HashMap::new(), pending: None }
     }
 
-    /// Writes until the scene is over, or the broker is gone.
-    pub(crate) fn run(&mut self, scene: Scene<'_>, mut dice: Dice) -> io::Result<()> {
-        let mut client = Client::connect(scene.address)?;
-        while !scene.is_over() {
+    /// Writes until the stage is over or the connection to the broker fails.
+    pub(crate) fn run(&mut self, fixture: Scene<'_>, mut random: Dice) -> io::Result<()> {
+        let mut client = Client::connect(fixture.address)?;
+        while !fixture.is_over() {
             if self.pending.is_some() {
-                self.send_pending(scene, &mut client)?;
-            } else if dice.percent(70) {
-                self.write_idempotent(scene, &mut dice, &mut client)?;
+                self.send_pending(fixture, &mut client)?;
+            } else if random.percent(70) {
+                self.write_idempotent(fixture, &mut random, &mut client)?;
             } else {
-                self.write_plainly(scene, &mut dice, &mut client)?;
+                self.write_plainly(fixture, &mut random, &mut client)?;
             }
         }
         Ok(())
     }
 
-    fn write_idempotent(&mut self, scene: Scene<'_>, dice: &mut Dice, client: &mut Client) -> io::Result<()> {
-        if dice.percent(1) {
+    fn write_idempotent(&mut self, fixture: Scene<'_>, random: &mut Dice, client: &mut Client) -> io::Result<()> {
+        if random.percent(1) {
             self.producer = None;
             self.sequences.clear();
         }
@@ -84,30 +84,31 @@ impl Writer {
             Some(producer) => producer,
             None => *self.producer.insert(client.producer_id()?),
         };
-        let (place, ledger) = scene.world.any(dice, |_| true);
-        let sequence = self.sequences.entry(place).or_default();
+        let (partition, ledger) = fixture.world.any(random, |_| true);
+        let sequence = self.sequences.entry(partition).or_default();
         let builder = BatchBuilder::default().producer(producer, ProducerEpoch(0), *sequence);
-        let (ticket, batch, count) = self.fill(builder, dice, (&ledger, true));
-        self.sequences.entry(place).and_modify(|sequence| *sequence += count);
-        self.pending = Some(Pending { place, ledger, ticket, batch: batch.clone() });
-        let base = self.send_pending(scene, client)?;
-        if base.is_some() && dice.percent(5) {
-            let again = client.produce(place, -1, batch)?;
-            if let Verdict::Appended(offset) = judge(place, &again, scene.world) {
+        let (batch_id, batch, count) = self.fill(builder, random, (&ledger, true));
+        self.sequences.entry(partition).and_modify(|sequence| *sequence += count);
+        self.pending = Some(Pending { place: partition, ledger, ticket: batch_id, batch: batch.clone() });
+        let base = self.send_pending(fixture, client)?;
+        if base.is_some() && random.percent(5) {
+            let again = client.produce(partition, -1, batch)?;
+            if let Verdict::Appended(offset) = judge(partition, &again, fixture.world) {
                 assert_eq!(Some(offset), base, "a retry is stored once");
             }
         }
         Ok(())
     }
 
-    /// Sends the pending batch, which stays pending unless it is acknowledged, or its topic is gone. Yields its offset.
-    fn send_pending(&mut self, scene: Scene<'_>, client: &mut Client) -> io::Result<Option<i64>> {
+    /// Sends the pending batch and returns its offset if it is acknowledged. The batch stays pending until it is acknowledged or
+    /// its topic is deleted.
+    fn send_pending(&mut self, fixture: Scene<'_>, client: &mut Client) -> io::Result<Option<i64>> {
         let Some(pending) = &self.pending else { return Ok(None) };
         let response = client.produce(pending.place, -1, pending.batch.clone())?;
-        match judge(pending.place, &response, scene.world) {
+        match judge(pending.place, &response, fixture.world) {
             Verdict::Appended(base) => {
                 pending.ledger.acknowledge(pending.ticket, base);
-                scene.events.count(Event::Acknowledged);
+                fixture.events.count(Event::Acknowledged);
                 self.pending = None;
                 return Ok(Some(base));
             }
@@ -120,41 +121,41 @@ impl Writer {
         Ok(None)
     }
 
-    fn write_plainly(&mut self, scene: Scene<'_>, dice: &mut Dice, client: &mut Client) -> io::Result<()> {
-        let acks = dice.of(&[1, -1, 0]);
-        // The broker closes the connection where it cannot append and may not answer.
-        let (place, ledger) = scene.world.any(dice, |kind| acks != 0 || !kind.is_mortal);
-        if ledger.rules().compacts && dice.percent(5) {
-            return refused_without_key(scene, place, client);
+    fn write_plainly(&mut self, fixture: Scene<'_>, random: &mut Dice, client: &mut Client) -> io::Result<()> {
+        let acks = random.of(&[1, -1, 0]);
+        // With `acks=0`, the broker closes the connection if the append fails, so avoid topics that are recreated.
+        let (partition, ledger) = fixture.world.any(random, |kind| acks != 0 || !kind.is_mortal);
+        if ledger.rules().compacts && random.percent(5) {
+            return refused_without_key(fixture, partition, client);
         }
-        let (ticket, batch, _) = self.fill(BatchBuilder::default(), dice, (&ledger, false));
+        let (batch_id, batch, _) = self.fill(BatchBuilder::default(), random, (&ledger, false));
         if acks == 0 {
-            return client.produce_blindly(place, batch);
+            return client.produce_blindly(partition, batch);
         }
-        let response = client.produce(place, acks, batch)?;
-        match judge(place, &response, scene.world) {
+        let response = client.produce(partition, acks, batch)?;
+        match judge(partition, &response, fixture.world) {
             Verdict::Appended(base) => {
-                ledger.acknowledge(ticket, base);
-                scene.events.count(Event::Acknowledged);
+                ledger.acknowledge(batch_id, base);
+                fixture.events.count(Event::Acknowledged);
             }
-            // A leader that resigns may have appended it.
+            // A leader that resigns may still have appended the batch.
             Verdict::Gone | Verdict::TooEarly => {}
         }
         Ok(())
     }
 
-    /// Notes a batch of random records as sent.
+    /// Builds a batch of random records and registers it in the ledger.
     fn fill(
         &mut self,
         builder: BatchBuilder,
-        dice: &mut Dice,
+        random: &mut Dice,
         (ledger, is_retried): (&Ledger, bool),
     ) -> (Ticket, Bytes, i32) {
-        let (mut builder, now_ms) = (builder.compression(dice.of(&CODECS)), now_ms());
-        let (mut sent, nature) = (Vec::new(), (dice.percent(2), now_ms));
-        for _ in 0..content::batch_size(dice) {
+        let (mut builder, now_ms) = (builder.compression(random.of(&CODECS)), now_ms());
+        let (mut sent, options) = (Vec::new(), (random.percent(2), now_ms));
+        for _ in 0..content::batch_size(random) {
             self.number += 1;
-            let content = Content::new(dice, &ledger.rules(), (self.id, self.number), nature);
+            let content = Content::new(random, &ledger.rules(), (self.id, self.number), options);
             content.push_to(&mut builder);
             sent.push(content.sent(self.id, self.number));
             if content::is_full(&builder, &ledger.rules()) {
@@ -162,18 +163,18 @@ impl Writer {
             }
         }
         let count = builder.count();
-        let ticket = ledger.send(sent, is_retried);
-        (ticket, builder.build().into_bytes(), count)
+        let batch_id = ledger.send(sent, is_retried);
+        (batch_id, builder.build().into_bytes(), count)
     }
 }
 
-/// A compacted topic takes no record without a key.
-fn refused_without_key(scene: Scene<'_>, place: Place, client: &mut Client) -> io::Result<()> {
+/// Checks that a compacted topic rejects a record without a key.
+fn refused_without_key(fixture: Scene<'_>, partition: Place, client: &mut Client) -> io::Result<()> {
     let mut builder = BatchBuilder::default();
     builder.push(Default::default());
-    let response = client.produce(place, -1, builder.build().into_bytes())?;
+    let response = client.produce(partition, -1, builder.build().into_bytes())?;
     assert_ne!(response.error_code, 0);
-    scene.events.count(Event::Refused);
+    fixture.events.count(Event::Refused);
     Ok(())
 }
 
@@ -183,16 +184,16 @@ enum Verdict {
     TooEarly,
 }
 
-fn judge(place: Place, response: &PartitionProduceResponse, world: &World) -> Verdict {
+fn judge(partition: Place, response: &PartitionProduceResponse, model: &World) -> Verdict {
     match ErrorCode::from(response.error_code) {
         ErrorCode::None => Verdict::Appended(response.base_offset),
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower => {
-            if world.lives(place) {
+            if model.lives(partition) {
                 Verdict::TooEarly
             } else {
                 Verdict::Gone
             }
         }
-        code => panic!("{code} from {place:?}: {response:?}"),
+        code => panic!("{code} from {partition:?}: {response:?}"),
     }
 }

@@ -1,7 +1,7 @@
-//! One broker process on a data directory of its own: ours, or Apache Kafka's.
+//! One broker process, Milena or Apache Kafka, with its own data directory.
 //!
-//! It listens on a port of 127.0.0.1 that stays the same over restarts. Settings are those that tests share: small
-//! internal topics, no pause before the first rebalance.
+//! The broker listens on a port of 127.0.0.1 that stays the same across restarts. It uses the settings that all tests share:
+//! small internal topics and no delay before the first rebalance.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -18,13 +18,13 @@ use crate::ports::free_port;
 use crate::wait::eventually;
 use crate::{Process, frame, java, paths};
 
-/// How long a start or an orderly stop may take on a busy machine.
+/// Time limit for a startup or a clean shutdown on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 /// The cluster id of every test.
 const CLUSTER_ID: &str = "bWlsZW5hLXRlc3RzLTAwMA";
-/// Features that are not built here: neither broker has them, so that their answers can be compared.
+/// Features that Milena does not implement. They are disabled in both brokers, so that their responses can be compared.
 pub(crate) const WITHOUT: &[&str] = &["streams"];
-/// The property of Java with the addresses of identity providers that its programs may ask.
+/// The Java system property that lists the identity provider URLs that Kafka's programs may contact.
 pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 /// Settings of every test's broker.
 const SETTINGS: &[(&str, &str)] = &[
@@ -42,17 +42,17 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 
-/// Whose broker.
+/// The broker implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flavor {
-    /// The one under test.
+    /// The broker under test.
     Milena,
-    /// The reference.
+    /// Apache Kafka, the reference.
     Kafka,
 }
 
 impl Flavor {
-    /// What `MILENA_TEST_BROKER` asks for.
+    /// Returns the flavor that `MILENA_TEST_BROKER` selects.
     pub fn wanted() -> Self {
         match std::env::var("MILENA_TEST_BROKER").as_deref() {
             Ok("kafka") => Self::Kafka,
@@ -61,11 +61,11 @@ impl Flavor {
     }
 }
 
-/// A broker that ends with the test.
+/// A broker that is killed when the test ends.
 #[derive(Debug)]
 pub struct TestBroker {
     flavor: Flavor,
-    // Ends before its directory goes.
+    // Declared first, so that the process is killed before its directory is removed.
     process: Process,
     directory: TempDir,
     settings: Vec<(String, String)>,
@@ -75,18 +75,18 @@ pub struct TestBroker {
 }
 
 impl TestBroker {
-    /// Starts the broker that `MILENA_TEST_BROKER` asks for and waits until it serves.
+    /// Starts the broker that `MILENA_TEST_BROKER` selects and waits until it is ready.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_with(Flavor::wanted(), &[])
     }
 
-    /// Starts a broker with further settings, which win over the shared ones. `{client}` and `{controller}` stand for the
-    /// addresses of its two listeners, `{directory}` for a folder of its own.
+    /// Starts a broker with additional settings, which override the shared ones. In the values, `{client}` and `{controller}` are
+    /// replaced by the addresses of its two listeners, and `{directory}` by its temporary directory.
     pub fn start_with(flavor: Flavor, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::start_without(WITHOUT, flavor, settings)
     }
 
-    /// Starts Apache Kafka on a directory that it formatted by its own defaults, with every feature it has.
+    /// Starts Apache Kafka on a directory formatted with Kafka's defaults, with all of its features enabled.
     pub fn start_kafka_by_default(settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::start_without(&[], Flavor::Kafka, settings)
     }
@@ -107,87 +107,87 @@ impl TestBroker {
         Ok(broker)
     }
 
-    /// Whose it is.
+    /// Returns the broker implementation.
     pub fn flavor(&self) -> Flavor {
         self.flavor
     }
 
-    /// `host:port` for clients.
+    /// Returns the `host:port` for clients.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// The ports it listens on.
+    /// Returns the client port and the controller port.
     pub fn ports(&self) -> [u16; 2] {
         [self.port, self.controller_port]
     }
 
-    /// The directory of partitions.
+    /// Returns the log directory.
     pub fn data(&self) -> PathBuf {
         self.directory.path().join("data")
     }
 
-    /// The process.
+    /// Returns the broker's process.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Ends it at once, as `kill -9` does.
+    /// Kills the broker, like `kill -9`.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Ends it in order.
+    /// Shuts the broker down cleanly.
     ///
     /// # Panics
-    /// If it does not end in time, or with a status that says it failed.
+    /// If the broker does not exit in time, or exits with a failure status.
     pub fn stop(&mut self) {
         terminate(self.flavor, &mut self.process);
     }
 
-    /// Starts it again on the same data and port, and waits until it serves.
+    /// Restarts the broker with the same data and port, and waits until it is ready.
     pub fn restart(&mut self) -> anyhow::Result<()> {
         self.restart_with(&[])
     }
 
-    /// Starts the other's broker, or its own, on the same data and port.
+    /// Restarts the broker as `flavor`, with the same data and port.
     pub fn restart_as(&mut self, flavor: Flavor) -> anyhow::Result<()> {
         self.flavor = flavor;
         self.restart()
     }
 
-    /// Starts it again with further settings.
+    /// Restarts the broker with additional settings.
     pub fn restart_with(&mut self, settings: &[(&str, &str)]) -> anyhow::Result<()> {
         self.process.kill();
         let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         self.settings.extend(settings);
         write_properties(self.directory.path(), &self.settings, (self.port, self.controller_port))?;
-        // A Kafka that replays a log can register with its own controller before that is active, and logs an error then. This
-        // race shows with the quick start from the archive of classes, so a restart goes without the archive.
+        // While Kafka replays a log, it can register with its own controller before that controller is active, and then logs an
+        // error. The faster startup from the class data archive exposes this race, so restarts do not use the archive.
         let variables = [("_JAVA_OPTIONS", "-XX:SharedArchiveFile=")];
         self.process = spawn(self.flavor, self.directory.path(), (&variables, None))?;
         self.await_ready();
         Ok(())
     }
 
-    /// Begins to start it again, and does not wait.
+    /// Restarts the broker without waiting until it is ready.
     pub fn launch(&mut self) -> io::Result<()> {
         self.process.kill();
         self.process = spawn(self.flavor, self.directory.path(), (&[], None))?;
         Ok(())
     }
 
-    /// What `/metrics` says.
+    /// Returns the response of `/metrics`.
     pub fn metrics(&self) -> anyhow::Result<String> {
         let http = self.http.as_ref().context("only our broker serves metrics")?;
         let mut stream = frame::connect(http)?;
         write!(stream, "GET /metrics HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 
-    /// Waits until the broker names itself in its metadata.
+    /// Waits until the broker lists itself in its Metadata response.
     fn await_ready(&mut self) {
         if self.flavor == Flavor::Milena {
             let line = self.process.line_with("serving metrics and health", PATIENCE);
@@ -196,20 +196,20 @@ impl TestBroker {
         let bootstrap = self.bootstrap();
         eventually("a broker that serves", PATIENCE, || {
             if let Some(status) = self.process.ended() {
-                panic!("broker ended with {status} at its start:\n{}", self.process.lines().join("\n"));
+                panic!("broker exited with {status} during startup:\n{}", self.process.lines().join("\n"));
             }
             brokers(&bootstrap).ok().filter(|count| *count > 0)
         });
     }
 }
 
-/// How many brokers the one at `bootstrap` knows.
+/// Returns the number of brokers in the Metadata response of the broker at `bootstrap`.
 fn brokers(bootstrap: &str) -> io::Result<usize> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     Ok(frame::exchange(&mut frame::connect(bootstrap)?, 12, &request)?.brokers.len())
 }
 
-/// One for each listener. Both brokers need to know theirs before they start.
+/// Returns one port for each listener. Both implementations need their ports before they start.
 fn free_ports() -> io::Result<(u16, u16)> {
     Ok((free_port()?, free_port()?))
 }
@@ -238,11 +238,11 @@ fn format(directory: &Path, without: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Formats the directory of an Apache Kafka node.
-pub(crate) fn format_with(directory: &Path, without: &[&str], further: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn format_with(directory: &Path, without: &[&str], extra: &[&str]) -> anyhow::Result<()> {
     let properties = directory.join("server.properties").to_string_lossy().into_owned();
     let mut arguments: Vec<String> = ["format", "-t", CLUSTER_ID, "-c", &properties]
         .iter()
-        .chain(further)
+        .chain(extra)
         .map(|&a| a.to_owned())
         .collect();
     for feature in without {
@@ -252,14 +252,14 @@ pub(crate) fn format_with(directory: &Path, without: &[&str], further: &[&str]) 
     java::tool("kafka.tools.StorageTool", &arguments).map(drop)
 }
 
-/// Apache Kafka reads keys of identity providers only where a property of Java allows it.
+/// Builds the Java option that allows Apache Kafka to read keys from the configured identity providers.
 fn allowed_urls(directory: &Path) -> io::Result<String> {
     let properties = fs::read_to_string(directory.join("server.properties"))?;
     let urls = properties.lines().filter_map(|line| line.split_once(".endpoint.url=")).map(|(_, url)| url);
     Ok(format!("-D{ALLOWED_URLS}={}", urls.collect::<Vec<_>>().join(",")))
 }
 
-/// Starts a broker with further variables in its environment, on this machine or on a host of its own.
+/// Starts a broker with additional environment variables, on this machine or on `host`.
 pub(crate) fn spawn(
     flavor: Flavor,
     directory: &Path,
@@ -286,12 +286,12 @@ pub(crate) fn spawn(
     })
 }
 
-/// Ends a server in order.
+/// Shuts a server down cleanly.
 ///
 /// # Panics
-/// If it does not end in time, or with a status that says it failed.
+/// If the server does not exit in time, or exits with a failure status.
 pub(crate) fn terminate(flavor: Flavor, process: &mut Process) {
     let status = process.terminate(PATIENCE);
-    // Java passes the signal on as 128 + 15.
+    // The JVM exits with 128 + 15 after SIGTERM.
     assert!(status.success() || (flavor == Flavor::Kafka && status.code() == Some(143)), "{status}");
 }

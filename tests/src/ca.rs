@@ -1,4 +1,4 @@
-//! A certificate authority, and stores in the formats that people have: keytool and openssl write them.
+//! A test CA, and key stores and trust stores in the common formats, written by keytool and openssl.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use crate::java;
 /// The password of every store.
 pub const PASSWORD: &str = "hush, please";
 
-/// Who signs the certificates of a test.
+/// The CA that signs the certificates of a test.
 #[derive(Debug)]
 pub struct Authority {
-    /// Its own certificate in PEM.
+    /// The CA certificate in PEM.
     pub certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -28,21 +28,21 @@ pub struct Issued {
     pub key: String,
 }
 
-/// How a store is written.
+/// The file format of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// The older one of Java.
+    /// Java's older JKS format.
     Jks,
-    /// The newer one, by Java.
+    /// PKCS #12, written by Java.
     Pkcs12,
-    /// The same by OpenSSL, which marks no certificate as trusted.
+    /// PKCS #12, written by OpenSSL, which marks no certificate as trusted.
     OpenSsl,
-    /// Text.
+    /// PEM text.
     Pem,
 }
 
 impl Authority {
-    /// A new one.
+    /// Creates a self-signed CA with the common name `name`.
     pub fn new(name: &str) -> anyhow::Result<Self> {
         let mut params = CertificateParams::new(Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -52,23 +52,23 @@ impl Authority {
         Ok(Self { certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// One whose certificate and key somebody else made.
+    /// Creates a CA from an existing certificate and key.
     pub fn from_pem(certificate: &str, key: &str) -> anyhow::Result<Self> {
         let issuer = Issuer::from_ca_cert_pem(certificate, KeyPair::from_pem(key)?)?;
         Ok(Self { certificate: certificate.to_owned(), issuer })
     }
 
-    /// Its private key in PEM.
+    /// Returns the CA's private key in PEM.
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// A certificate for `name` at these hosts and addresses.
+    /// Issues a certificate for `name` that is valid for these host names and addresses.
     pub fn issue(&self, name: &str, hosts: &[&str]) -> anyhow::Result<Issued> {
         self.issue_until(name, hosts, 2100)
     }
 
-    /// One that is valid to the first day of this year.
+    /// Issues a certificate that expires on January 1 of `year`.
     pub fn issue_until(&self, name: &str, hosts: &[&str], year: i32) -> anyhow::Result<Issued> {
         let mut params =
             CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())?;
@@ -81,11 +81,11 @@ impl Authority {
         Ok(Issued { certificate: params.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
     }
 
-    /// Writes a store that trusts this authority, and yields its path.
-    pub fn trust_store(&self, folder: &Path, format: Format) -> anyhow::Result<PathBuf> {
-        let pem = folder.join("authority.pem");
+    /// Writes a trust store with this CA and returns its path.
+    pub fn trust_store(&self, dir: &Path, format: Format) -> anyhow::Result<PathBuf> {
+        let pem = dir.join("authority.pem");
         fs::write(&pem, &self.certificate)?;
-        let store = folder.join(format!("trust.{format:?}"));
+        let store = dir.join(format!("trust.{format:?}"));
         match format {
             Format::Pem => return Ok(pem),
             Format::OpenSsl => openssl(&["pkcs12", "-export", "-nokeys"], &pem, &store)?,
@@ -100,18 +100,19 @@ impl Authority {
 }
 
 impl Issued {
-    /// Writes a store called `name` with key and certificate, and yields its path. What was there is replaced at once.
-    pub fn key_store(&self, folder: &Path, name: &str, format: Format) -> anyhow::Result<PathBuf> {
-        let store = folder.join(name);
-        let next = folder.join(format!("{name}.next"));
-        let pem = folder.join(format!("{name}.pem.next"));
+    /// Writes a key store named `name` with the key and certificate, and returns its path. An existing file is replaced
+    /// atomically.
+    pub fn key_store(&self, dir: &Path, name: &str, format: Format) -> anyhow::Result<PathBuf> {
+        let store = dir.join(name);
+        let next = dir.join(format!("{name}.next"));
+        let pem = dir.join(format!("{name}.pem.next"));
         fs::write(&pem, format!("{}{}", self.key, self.certificate))?;
         fs::remove_file(&next).ok();
         match format {
             Format::Pem => fs::copy(&pem, &next).map(drop)?,
             Format::OpenSsl => openssl(&["pkcs12", "-export", "-name", "broker"], &pem, &next)?,
             Format::Jks | Format::Pkcs12 => {
-                let source = folder.join(format!("{name}.source"));
+                let source = dir.join(format!("{name}.source"));
                 openssl(&["pkcs12", "-export", "-name", "broker"], &pem, &source)?;
                 let mut command = keytool("-importkeystore", format, &next);
                 command.arg("-srckeystore").arg(&source).args(["-srcstorepass", PASSWORD]);

@@ -1,7 +1,7 @@
-//! Several processes that are one cluster: brokers, controllers, or both in one, ours or Apache Kafka's.
+//! A cluster of several processes. Each is a broker, a controller or both, and runs Milena or Apache Kafka.
 //!
-//! The voters are static or, among our own nodes, dynamic; every node can be formatted by itself. Node ids begin at 1.
-//! What the processes said, and their data, is kept when a test fails.
+//! The voters are static, or optionally dynamic if all nodes run Milena. Every node can be formatted independently. Node ids
+//! start at 1. The output and the data of the processes are kept when a test fails.
 
 use std::fs;
 use std::io;
@@ -32,14 +32,14 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 
-/// What a node does.
+/// The process roles of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It has partitions.
+    /// A broker only.
     Broker,
-    /// It votes.
+    /// A controller only.
     Controller,
-    /// Both.
+    /// Both a broker and a controller.
     Combined,
 }
 
@@ -61,20 +61,20 @@ impl Role {
     }
 }
 
-/// A cluster that ends with the test.
+/// A cluster that is killed when the test ends.
 #[derive(Debug)]
 pub struct TestCluster {
     nodes: Vec<Node>,
-    /// The voters are recorded in the log of the quorum, and so many controllers are the first.
+    /// For a dynamic quorum, the number of initial controllers. `None` for static voters.
     recorded_voters: Option<usize>,
     directory: Option<TempDir>,
     settings: Vec<(String, String)>,
-    // Goes after the processes.
+    // Declared last, so that it is dropped after the processes.
     network: Option<Network>,
 }
 
 impl TestCluster {
-    /// Starts `count` of our combined nodes, and waits until each serves and knows all.
+    /// Starts `count` combined Milena nodes, and waits until each is ready and lists all brokers.
     pub fn start(count: usize, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let mut cluster = Self::prepare(&vec![(Role::Combined, Flavor::Milena); count], settings)?;
         cluster.launch_all()?;
@@ -82,13 +82,13 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Formats what must be, and starts nothing. The voters are static; `{directory}` in a setting stands for the folder of
-    /// the node.
+    /// Configures and formats the nodes without starting them. The voters are static. `{directory}` in a setting is replaced by
+    /// the node's directory.
     pub fn prepare(nodes: &[(Role, Flavor)], settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::prepare_from(1, nodes, settings)
     }
 
-    /// The same with node ids from `first` on.
+    /// Like `prepare`, with node ids starting at `first`.
     pub fn prepare_from(
         first: i32,
         nodes: &[(Role, Flavor)],
@@ -97,7 +97,7 @@ impl TestCluster {
         Self::prepare_with((first, None), nodes, settings, None)
     }
 
-    /// The same on the first hosts of a network.
+    /// Like `prepare`, but the nodes run on the first hosts of `network`.
     pub fn prepare_on(
         network: Network,
         nodes: &[(Role, Flavor)],
@@ -106,12 +106,12 @@ impl TestCluster {
         Self::prepare_with((1, None), nodes, settings, Some(network))
     }
 
-    /// The same with dynamic voters, for our own nodes.
+    /// Like `prepare`, with Milena nodes and dynamic voters.
     pub fn prepare_dynamic(roles: &[Role], settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::prepare_growing(roles.len(), roles, settings)
     }
 
-    /// The same where only the first `voters` controllers vote, until others are added.
+    /// Like `prepare_dynamic`, but only the first `voters` controllers are voters until others are added.
     pub fn prepare_growing(voters: usize, roles: &[Role], settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let nodes: Vec<_> = roles.iter().map(|role| (*role, Flavor::Milena)).collect();
         Self::prepare_with((1, Some(voters)), &nodes, settings, None)
@@ -129,13 +129,13 @@ impl TestCluster {
         let mut cluster = Self { nodes: Vec::new(), recorded_voters, directory: None, settings, network };
         let mut hosts = cluster.network.iter().flat_map(Network::hosts).cloned();
         for (id, (role, flavor)) in (first..).map(NodeId).zip(nodes.iter().copied()) {
-            let folder = directory.path().join(format!("node-{id}"));
-            fs::create_dir(&folder)?;
+            let dir = directory.path().join(format!("node-{id}"));
+            fs::create_dir(&dir)?;
             let (port, controller_port) = (free_port()?, free_port()?);
-            let (settings, said) = (Vec::new(), Vec::new());
+            let (settings, output_lines) = (Vec::new(), Vec::new());
             let (host, process) = (hosts.next(), None);
             let node =
-                Node { id, role, flavor, host, folder, port, controller_port, settings, process, said };
+                Node { id, role, flavor, host, folder: dir, port, controller_port, settings, process, said: output_lines };
             cluster.nodes.push(node);
         }
         cluster.directory = Some(directory);
@@ -148,20 +148,20 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Every node, in the order of their ids.
+    /// Returns all nodes, ordered by id.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The network that it runs on, if it has one of its own.
+    /// Returns the cluster's separate network, if it has one.
     pub fn network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
 
-    /// A node by its id.
+    /// Returns the node with this id.
     ///
     /// # Panics
-    /// If there is none.
+    /// If the node does not exist.
     pub fn node(&self, id: i32) -> &Node {
         self.nodes.iter().find(|node| node.id.0 == id).expect("a node of the cluster")
     }
@@ -170,21 +170,21 @@ impl TestCluster {
         self.nodes.iter_mut().find(|node| node.id.0 == id).expect("a node of the cluster")
     }
 
-    /// `host:port` of every broker, with commas between them.
+    /// Returns the comma-separated `host:port` addresses of all brokers.
     pub fn bootstrap(&self) -> String {
         let brokers = self.nodes.iter().filter(|node| node.role.is_broker());
         brokers.map(Node::bootstrap).collect::<Vec<_>>().join(",")
     }
 
-    /// Changes settings of one node from its next start on.
+    /// Changes the settings of one node. They apply from its next start.
     pub fn configure(&mut self, id: i32, settings: &[(&str, &str)]) -> io::Result<()> {
         let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         self.node_mut(id).settings.extend(settings);
         self.write_properties(self.node(id))
     }
 
-    /// Formats those directories of a node of Apache Kafka that are not, as its container image does at every start. Our
-    /// nodes format theirs themselves.
+    /// Formats the unformatted directories of an Apache Kafka node, as Kafka's container image does at every start. Milena nodes
+    /// format their directories automatically.
     pub fn format(&self, id: i32) -> anyhow::Result<()> {
         let node = self.node(id);
         match node.flavor {
@@ -193,51 +193,51 @@ impl TestCluster {
         }
     }
 
-    /// From its next start on, a node is of this flavor, on the same directories.
+    /// Changes the implementation that a node runs from its next start. The directories stay the same.
     pub fn turn(&mut self, id: i32, flavor: Flavor) {
         self.node_mut(id).flavor = flavor;
     }
 
-    /// Begins to start every node that does not run.
+    /// Starts every node that is not running, without waiting.
     pub fn launch_all(&mut self) -> io::Result<()> {
         self.nodes.iter_mut().filter(|node| node.process.is_none()).try_for_each(|node| node.launch(&[]))
     }
 
-    /// Begins to start a node, and does not wait.
+    /// Starts a node without waiting.
     pub fn launch(&mut self, id: i32) -> io::Result<()> {
         self.launch_with(id, &[])
     }
 
-    /// Begins to start a node with these variables in its environment.
+    /// Starts a node with these environment variables, without waiting.
     pub fn launch_with(&mut self, id: i32, variables: &[(&str, &str)]) -> io::Result<()> {
         self.node_mut(id).launch(variables)
     }
 
-    /// Ends a node at once, as `kill -9` does.
+    /// Kills a node, like `kill -9`.
     pub fn kill(&mut self, id: i32) {
         self.node_mut(id).end(Process::kill);
     }
 
-    /// Ends every node at once, as a power cut does to the processes.
+    /// Kills all nodes at the same time, as a power failure would.
     pub fn kill_all(&mut self) {
         self.signal_all("KILL");
         self.nodes.iter_mut().for_each(|node| node.end(Process::kill));
     }
 
-    /// Whether a node was started and has ended by itself.
+    /// Returns true if a node was started and has exited by itself.
     pub fn has_ended(&mut self, id: i32) -> bool {
         self.node_mut(id).process.as_mut().is_some_and(|process| process.ended().is_some())
     }
 
-    /// Ends a node in order.
+    /// Shuts a node down cleanly.
     ///
     /// # Panics
-    /// If it does not end in time, or with a status that says it failed.
+    /// If the node does not exit in time, or exits with a failure status.
     pub fn stop(&mut self, id: i32) {
         let Node { flavor, role, .. } = *self.node(id);
         self.node_mut(id).end(|process| {
-            // Kafka's controller follows the log before its start is complete, and halts with status 1 if the signal comes
-            // between the two. A broker of Kafka serves only once its controller has started.
+            // Kafka's controller follows the log before its startup is complete, and halts with status 1 if the signal arrives in
+            // that window. A Kafka broker is not affected, because it serves only after its controller has started.
             if (flavor, role) == (Flavor::Kafka, Role::Controller) {
                 process.line_with("Kafka Server started", PATIENCE);
             }
@@ -245,16 +245,16 @@ impl TestCluster {
         });
     }
 
-    /// Signals all processes that have not ended by themselves.
+    /// Sends a signal to all processes that are still running.
     fn signal_all(&mut self, name: &str) {
         let running = self.nodes.iter_mut().filter_map(|node| node.process.as_mut());
         running.filter_map(|it| it.ended().is_none().then_some(&*it)).for_each(|it| it.signal(name));
     }
 
-    /// Ends every node in order, all at once.
+    /// Shuts all nodes down cleanly at the same time.
     ///
     /// # Panics
-    /// If one does not end in time.
+    /// If a node does not exit in time.
     pub fn stop_all(&mut self) {
         self.signal_all("TERM");
         for node in &mut self.nodes {
@@ -264,26 +264,27 @@ impl TestCluster {
         }
     }
 
-    /// Asks every node at once to end, and kills those that have not after `patience`, as a supervisor does; yields their ids.
-    pub fn stop_all_within(&mut self, patience: Duration) -> Vec<i32> {
+    /// Sends SIGTERM to all nodes and kills those that still run after `timeout`, as a supervisor does. Returns the ids of the
+    /// killed nodes.
+    pub fn stop_all_within(&mut self, timeout: Duration) -> Vec<i32> {
         self.signal_all("TERM");
         let mut have_ended =
             || self.nodes.iter_mut().filter_map(|node| node.process.as_mut()).all(|it| it.ended().is_some());
-        within(patience, || have_ended().then_some(()));
+        within(timeout, || have_ended().then_some(()));
         let is_running = |node: &mut Node| node.process.as_mut().is_some_and(|it| it.ended().is_none());
         let late = self.nodes.iter_mut().filter_map(|node| is_running(node).then_some(node.id.0)).collect();
         self.nodes.iter_mut().for_each(|node| node.end(Process::kill));
         late
     }
 
-    /// Starts a node that was ended, and waits until it serves.
+    /// Restarts a stopped node and waits until it is ready.
     pub fn restart(&mut self, id: i32) -> io::Result<()> {
         self.launch(id)?;
         self.await_brokers(id, &[id]);
         Ok(())
     }
 
-    /// Waits until every broker that runs knows every other that runs.
+    /// Waits until every running broker lists all running brokers.
     pub fn await_all(&mut self) {
         let running = self.nodes.iter().filter(|node| node.role.is_broker() && node.process.is_some());
         let ids: Vec<i32> = running.map(|node| node.id.0).collect();
@@ -292,31 +293,31 @@ impl TestCluster {
         }
     }
 
-    /// Waits until the broker `id` names all of `others` to its clients.
+    /// Waits until the Metadata response of broker `id` lists all of `others`.
     ///
     /// # Panics
-    /// If the process ends meanwhile, or does not get there in time.
+    /// If the process exits, or the wait times out.
     pub fn await_brokers(&mut self, id: i32, others: &[i32]) {
         let node = self.node_mut(id);
         eventually(&format!("brokers {others:?} at broker {id}"), PATIENCE, || {
             if let Some(status) = node.process.as_mut().and_then(Process::ended) {
-                panic!("node {id} ended with {status} at its start:\n{}", node.lines().join("\n"));
+                panic!("node {id} exited with {status} during startup:\n{}", node.lines().join("\n"));
             }
             let known = node.brokers().ok()?;
             others.iter().all(|other| known.contains(other)).then_some(())
         });
     }
 
-    /// The active controller as any broker but `unasked` knows it, once one does.
-    pub fn controller(&self, unasked: &[i32]) -> i32 {
+    /// Waits until a broker that is not in `excluded` reports an active controller, and returns the controller's id.
+    pub fn controller(&self, excluded: &[i32]) -> i32 {
         eventually("an active controller", PATIENCE, || {
-            let asked = self.nodes.iter().filter(|node| node.role.is_broker() && node.process.is_some());
-            let mut asked = asked.filter(|node| !unasked.contains(&node.id.0));
-            asked.find_map(|node| node.controller().ok().flatten())
+            let candidates = self.nodes.iter().filter(|node| node.role.is_broker() && node.process.is_some());
+            let mut candidates = candidates.filter(|node| !excluded.contains(&node.id.0));
+            candidates.find_map(|node| node.controller().ok().flatten())
         })
     }
 
-    /// The keys that say who votes.
+    /// Returns the properties that configure the voters.
     fn voters(&self) -> String {
         let controllers = || self.nodes.iter().filter(|node| node.role.is_controller());
         let voters: Vec<_> =
@@ -358,13 +359,13 @@ impl TestCluster {
         fs::write(node.folder.join("server.properties"), text)
     }
 
-    /// Ends every node at once, and keeps their folders and what they said; yields where.
+    /// Kills all nodes and keeps their directories and output. Returns the directory that holds them.
     pub fn keep(mut self) -> Option<PathBuf> {
         self.end_and_keep()
     }
 
     fn end_and_keep(&mut self) -> Option<PathBuf> {
-        // All at once: one that is left alone would wait for the others.
+        // Kill the nodes, because in a clean shutdown the last node would wait for the others.
         self.nodes.iter_mut().for_each(|node| node.end(Process::kill));
         for node in &self.nodes {
             fs::write(node.folder.join("output.log"), node.said.join("\n")).ok();
@@ -377,8 +378,8 @@ impl Drop for TestCluster {
     fn drop(&mut self) {
         if !thread::panicking() {
             self.nodes.iter_mut().for_each(|node| node.end(Process::kill));
-        } else if let Some(kept) = self.end_and_keep() {
-            eprintln!("the nodes and what they said are kept in {}", kept.display());
+        } else if let Some(kept_dir) = self.end_and_keep() {
+            eprintln!("the data and output of the nodes are kept in {}", kept_dir.display());
         }
     }
 }

@@ -1,7 +1,7 @@
-//! A small file system in memory, which fills up and is freed again.
+//! A small in-memory file system that tests can fill up and free again.
 //!
-//! Mounting takes root, or sudo without a password. It carries the process in its name: what a killed test left mounted goes at
-//! the next mount. When a test fails, a copy of what was on it stays beside the folder.
+//! Mounting requires root or passwordless sudo. The mount's name contains the process id, so the next mount can remove the mounts
+//! that a killed test left behind. When a test fails, a copy of the contents is kept next to the mount point.
 
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
@@ -10,12 +10,12 @@ use std::{fs, thread};
 
 use crate::wait::within;
 
-/// Before the process in the names of mounts.
+/// Prefix of mount names. The process id follows it.
 const PREFIX: &str = "milena-";
-/// How long a mount that is written to may refuse its new size.
+/// How long to retry resizing a mount, which can fail while it is being written to.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A file system on a folder, for as long as this lives.
+/// A file system that is mounted on a directory until this value is dropped.
 #[derive(Debug)]
 pub struct SmallDisk {
     folder: PathBuf,
@@ -23,34 +23,34 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Puts an empty one of so many bytes on a folder.
+    /// Mounts an empty file system of `bytes` bytes on a directory.
     ///
     /// # Panics
-    /// If it may not.
-    pub fn mount(folder: &Path, bytes: u64) -> Self {
+    /// If mounting is not permitted.
+    pub fn mount(dir: &Path, bytes: u64) -> Self {
         sweep();
         let (options, name) = (format!("size={bytes},mode=1777"), format!("{PREFIX}{}", process::id()));
         let mut mount = privileged("mount");
-        let status = mount.args(["-t", "tmpfs", "-o", &options, &name]).arg(folder).status();
+        let status = mount.args(["-t", "tmpfs", "-o", &options, &name]).arg(dir).status();
         let is_mounted = status.is_ok_and(|status| status.success());
-        assert!(is_mounted, "mounting a file system takes root, or sudo without a password");
-        Self { folder: folder.to_owned(), bytes }
+        assert!(is_mounted, "mounting a file system requires root, or sudo without a password");
+        Self { folder: dir.to_owned(), bytes }
     }
 
-    /// Leaves it no room beyond what is in use.
+    /// Shrinks the file system to its used size, so that it is full.
     ///
     /// # Panics
-    /// If it may not.
+    /// If the file system cannot be resized.
     pub fn fill(&self) {
-        within(PATIENCE, || self.resize(self.used()).then_some(())).expect("a disk of another size");
+        within(PATIENCE, || self.resize(self.used()).then_some(())).expect("the disk is resized");
     }
 
-    /// Gives it all its room again.
+    /// Restores the original size of the file system.
     ///
     /// # Panics
-    /// If it may not.
+    /// If the file system cannot be resized.
     pub fn free(&self) {
-        assert!(self.resize(self.bytes), "a disk of its own size");
+        assert!(self.resize(self.bytes), "cannot restore the size of the disk");
     }
 
     fn used(&self) -> u64 {
@@ -76,27 +76,27 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Takes a file system off its folder, even while it is in use.
-pub fn unmount(folder: &Path) {
-    privileged("umount").arg("-l").arg(folder).status().ok();
+/// Unmounts the file system on a directory, even while it is in use.
+pub fn unmount(dir: &Path) {
+    privileged("umount").arg("-l").arg(dir).status().ok();
 }
 
-/// Unmounts what processes left behind that are gone.
+/// Unmounts the file systems of processes that no longer exist.
 fn sweep() {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     for line in mounts.lines() {
         let mut fields = line.split(' ');
         let owner = fields.next().and_then(|name| name.strip_prefix(PREFIX)?.parse::<u32>().ok());
-        if let (Some(owner), Some(folder)) = (owner, fields.next())
+        if let (Some(owner), Some(dir)) = (owner, fields.next())
             && !Path::new("/proc").join(owner.to_string()).exists()
         {
-            eprintln!("unmounting {folder}, which process {owner} left behind");
-            unmount(Path::new(folder));
+            eprintln!("unmounting {dir}, which process {owner} left behind");
+            unmount(Path::new(dir));
         }
     }
 }
 
-/// A program that runs as root.
+/// Builds a command that runs `program` as root.
 pub fn privileged(program: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", r#"[ "$(id -u)" = 0 ] && exec "$@"; exec sudo -n "$@""#, "sh", program]);

@@ -1,11 +1,11 @@
-//! Apache Kafka's own reader of data directories, which complains about what is not as Kafka writes it.
+//! Checks data directories with Apache Kafka's DumpLogSegments tool, which reports any deviation from Kafka's format.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::{Flavor, TestBroker, java};
 
-/// What the tool prints where something is wrong.
+/// Substrings of the tool's output that indicate a problem.
 const COMPLAINTS: &[&str] = &[
     "ismatch",
     "log timestamp:",
@@ -24,16 +24,16 @@ const COMPLAINTS: &[&str] = &[
     "Unknown",
 ];
 
-/// What the tool says of bytes behind the last batch.
+/// The tool's message for extra bytes after the last batch.
 pub const INVALID_TAIL: &str = "invalid bytes at the end";
 
-/// What the tool says of the first record of every segment but the first, Apache Kafka's own too.
+/// A harmless message that the tool prints for the first record of every segment except the first, even for Kafka's own logs.
 const QUIRK: &str = "-1 is followed by";
 
-/// How the tool tells that offsets are missing, between two of them.
+/// The text that the tool prints between two offsets that are not consecutive.
 const HOLE: &str = " is followed by ";
 
-/// How the tool is told to decode the records of internal topics, by the start of their names.
+/// The decoder options for internal topics, by prefix of the directory name.
 const DECODERS: &[(&str, &[&str])] = &[
     ("__cluster_metadata-", &["--cluster-metadata-decoder"]),
     ("__consumer_offsets-", &["--offsets-decoder"]),
@@ -43,53 +43,54 @@ const DECODERS: &[(&str, &[&str])] = &[
 /// Extensions of the files that the tool reads.
 const DUMPABLE: &[&str] = &["log", "index", "timeindex", "txnindex", "snapshot", "checkpoint"];
 
-/// Lines that are shown after a complaint.
+/// Number of lines that are shown after a reported problem.
 const SHOWN_LINES: usize = 5;
 
-/// Longest list of files that is handed over at once; Linux takes 128 KiB.
+/// Maximum length of the file list in one call. Linux limits an argument to 128 KiB.
 const LIST_BYTES_MAX: usize = 100_000;
 
-/// Reads every file of every partition with Kafka's DumpLogSegments. Apache Kafka's own recovery leaves index entries
-/// that the tool calls mismatches; ours must not.
+/// Reads every file of every partition with Kafka's DumpLogSegments. Checks only Milena, because Apache Kafka's own recovery
+/// leaves index entries that the tool reports as mismatches.
 ///
 /// # Panics
-/// If the tool complains, or finds nothing to read.
+/// If the tool reports a problem or finds nothing to read.
 pub fn assert_readable(broker: &TestBroker) {
     assert_dumps(broker, &|_, _| false);
 }
 
-/// The same where logs were compacted: offsets may be missing, but none may come before another. Batches may be empty.
+/// Like `assert_readable`, for compacted logs: offsets may have gaps but must increase, and batches may be empty.
 ///
 /// # Panics
-/// If the tool complains, or finds nothing to read.
+/// If the tool reports a problem or finds nothing to read.
 pub fn assert_readable_with_holes(broker: &TestBroker) {
     assert_dumps(broker, &|_, line| is_hole(line) || is_emptied(line));
 }
 
 fn assert_dumps(broker: &TestBroker, is_fine: &dyn Fn(&Path, &str) -> bool) {
     if broker.flavor() == Flavor::Milena {
-        let folders = partitions(&broker.data());
-        let files = folders.iter().flat_map(|partition| dumpable(partition)).collect();
+        let dirs = partitions(&broker.data());
+        let files = dirs.iter().flat_map(|partition| dumpable(partition)).collect();
         assert_eq!(complaint(files, is_fine), None);
     }
 }
 
-/// A line that tells of missing offsets, and that none comes before another.
+/// Returns true if the line reports a gap between increasing offsets.
 pub fn is_hole(line: &str) -> bool {
     let numbers: Option<Vec<i64>> = line.split(HOLE).map(|number| number.trim().parse().ok()).collect();
     numbers.is_some_and(|numbers| matches!(numbers[..], [before, next] if before < next))
 }
 
-/// A line that tells of a time index with the timestamp of a batch which compaction has emptied. Apache Kafka's cleaner
-/// keeps such batches for their producers, and writes the same. What is amiss is said in the lines that follow the first.
+/// Returns true if the line reports a time index entry for a batch that compaction has emptied. Apache Kafka's cleaner also keeps
+/// such batches for their producers and writes the same entries. The tool prints the details of a mismatch in the lines after the
+/// first.
 pub fn is_emptied(line: &str) -> bool {
     line.starts_with("Found timestamp mismatch") || line.ends_with("log timestamp: -1")
 }
 
-/// Has the tool read all of `files` and yields the first complaint that is not fine, with the file it is about.
+/// Runs the tool on all `files`. Returns the first reported problem that `is_fine` does not accept, with its file.
 ///
 /// # Panics
-/// If the tool fails, or has found no batch.
+/// If the tool fails or finds no batch.
 pub fn complaint(files: Vec<PathBuf>, is_fine: &dyn Fn(&Path, &str) -> bool) -> Option<String> {
     let mut has_batches = false;
     for (prefix, decoder) in DECODERS {
@@ -108,7 +109,7 @@ pub fn complaint(files: Vec<PathBuf>, is_fine: &dyn Fn(&Path, &str) -> bool) -> 
     None
 }
 
-/// The files that fail the check by which Apache Kafka decides at its start whether to rebuild an index.
+/// Asserts that the indexes pass the sanity check that Apache Kafka runs at startup to decide whether to rebuild an index.
 ///
 /// # Panics
 /// If the tool fails.
@@ -124,7 +125,7 @@ pub fn assert_sane_indexes(files: &[PathBuf]) {
     }
 }
 
-/// The files in lists that commas separate.
+/// Splits the files into comma-separated lists of limited length.
 fn lists<'a>(files: impl Iterator<Item = &'a PathBuf>) -> Vec<String> {
     let mut lists: Vec<String> = Vec::new();
     for file in files.map(|path| path.display().to_string()) {
@@ -137,17 +138,17 @@ fn lists<'a>(files: impl Iterator<Item = &'a PathBuf>) -> Vec<String> {
 }
 
 fn decoder_of(file: &Path) -> &'static str {
-    let folder = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
-    DECODERS.iter().find(|(prefix, _)| folder.starts_with(prefix)).map_or("", |(prefix, _)| prefix)
+    let dir = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+    DECODERS.iter().find(|(prefix, _)| dir.starts_with(prefix)).map_or("", |(prefix, _)| prefix)
 }
 
 fn first_complaint(printed: &str, is_fine: &dyn Fn(&Path, &str) -> bool) -> Option<String> {
     let mut file = PathBuf::new();
     for (number, line) in printed.lines().enumerate() {
-        // Each file is named before what is said of it.
-        let named = line.find('/').map(|at| Path::new(&line[at..])).filter(|path| is_dumpable(path));
-        if let Some(named) = named {
-            file = named.to_owned();
+        // The tool prints the path of each file before the messages about it.
+        let path_in_line = line.find('/').map(|at| Path::new(&line[at..])).filter(|path| is_dumpable(path));
+        if let Some(path_in_line) = path_in_line {
+            file = path_in_line.to_owned();
         }
         let is_complaint = COMPLAINTS.iter().any(|complaint| line.contains(complaint));
         if is_complaint && !line.contains(QUIRK) && !is_fine(&file, line) {
@@ -158,7 +159,7 @@ fn first_complaint(printed: &str, is_fine: &dyn Fn(&Path, &str) -> bool) -> Opti
     None
 }
 
-/// The directories of partitions, those without records too, and without those on their way out.
+/// Returns the partition directories, including empty ones and excluding those that are being deleted.
 ///
 /// # Panics
 /// If `data` cannot be read.
@@ -168,17 +169,17 @@ pub fn partitions(data: &Path) -> Vec<PathBuf> {
     partitions
 }
 
-/// The segment of `partition` that is written to.
+/// Returns the active segment of `partition`.
 ///
 /// # Panics
-/// If it has none.
+/// If the partition has no segment.
 pub fn active_segment(partition: &Path) -> PathBuf {
     let files = entries(partition).into_iter();
     let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
     logs.max().expect("a log has a segment")
 }
 
-/// The files in the directory of a partition that the tool reads.
+/// Returns the files in a partition directory that the tool can read.
 ///
 /// # Panics
 /// If the directory cannot be read.
@@ -191,8 +192,8 @@ fn is_dumpable(path: &Path) -> bool {
     extension.is_some_and(|extension| DUMPABLE.contains(&extension))
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("a directory that can be read");
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("a directory that can be read");
     let mut entries: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     entries.sort();
     entries

@@ -1,4 +1,4 @@
-//! Frames over a plain socket, for tests that speak the protocol themselves, or break it.
+//! Sends and reads frames on a plain socket, for tests that use the protocol directly or violate it.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use milena_protocol::{Request, frames};
 
-/// Longest wait for an answer.
+/// Maximum wait for a response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects with a deadline on every read and write.
@@ -19,13 +19,13 @@ pub fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sends a request and reads its answer.
+/// Sends a request and reads its response.
 pub fn exchange<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> io::Result<R::Response> {
     stream.write_all(&request_bytes(7, version, request))?;
     frames::decode_response::<R>(read_frame(stream)?, version).map_err(io::Error::other)
 }
 
-/// A whole request, size prefix included.
+/// Encodes a complete request, including the size prefix.
 ///
 /// # Panics
 /// If the request holds a slice of a file that cannot be read.
@@ -34,7 +34,7 @@ pub fn request_bytes<R: Request>(correlation_id: i32, version: i16, request: &R)
     frames::request_frame(correlation_id, client_id, version, request).into_bytes().expect("bytes in memory")
 }
 
-/// A request of any key and version with any body, size prefix included. The header has no tagged fields.
+/// Encodes a request with an arbitrary key, version and body, including the size prefix. The header has no tagged fields.
 ///
 /// # Panics
 /// If `body` is longer than a frame can be.

@@ -1,17 +1,17 @@
-//! One exchange of HTTP/1.0, in which the end of the connection ends the body.
+//! A minimal HTTP/1.0 client. The response body ends when the connection closes.
 
 use std::io::{self, Read as _, Write as _};
 
 use crate::frame;
 
-/// A response.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
-    /// Such as 200.
+    /// The status code, such as 200.
     pub status: u16,
     /// The status line and the headers.
     pub head: String,
-    /// With replacement characters for what is no UTF-8.
+    /// The body. Invalid UTF-8 is replaced with replacement characters.
     pub body: String,
 }
 
@@ -23,12 +23,12 @@ pub fn ask(address: &str, call: &str, headers: &str, body: &[u8]) -> io::Result<
     stream.write_all(&[head.as_bytes(), body].concat())?;
     stream.read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    let answer = text.split_once("\r\n\r\n").and_then(|(head, body)| {
+    let response = text.split_once("\r\n\r\n").and_then(|(head, body)| {
         Some(Answer {
             status: head.split(' ').nth(1)?.parse().ok()?,
             head: head.to_owned(),
             body: body.to_owned(),
         })
     });
-    answer.ok_or_else(|| io::Error::other(format!("no answer of HTTP: {text}")))
+    response.ok_or_else(|| io::Error::other(format!("invalid HTTP response: {text}")))
 }

@@ -1,4 +1,4 @@
-//! An identity provider on loopback: it publishes the keys by which it signs, and issues access tokens to clients that have
+//! An identity provider on the loopback interface. It publishes its signing keys and issues access tokens to clients that present
 //! [`CLIENT`] and its secret.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -15,16 +15,16 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
-/// The client that gets tokens, and whom they name.
+/// The client id, which is also the subject of the tokens.
 pub const CLIENT: &str = "alice";
-/// Its secret.
+/// The client secret.
 pub const SECRET: &str = "open sesame";
-/// The audience of its tokens.
+/// The audience of the tokens.
 pub const AUDIENCE: &str = "kafka";
-/// Who issues them.
+/// The issuer of the tokens.
 pub const ISSUER: &str = "https://identity.example";
 
-/// The provider; it ends with the test.
+/// An identity provider that stops when it is dropped.
 #[derive(Debug)]
 pub struct IdentityProvider {
     address: String,
@@ -33,13 +33,13 @@ pub struct IdentityProvider {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The last one signs.
+    /// The last key signs new tokens.
     keys: Mutex<Vec<EncodingKey>>,
     key_reads: AtomicUsize,
 }
 
 impl IdentityProvider {
-    /// Starts one with a key.
+    /// Starts a provider with one signing key.
     pub fn start() -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();
@@ -50,36 +50,36 @@ impl IdentityProvider {
         Ok(provider)
     }
 
-    /// Where the keys are.
+    /// Returns the URL of the key set (JWKS).
     pub fn keys_url(&self) -> String {
         format!("http://{}/keys", self.address)
     }
 
-    /// Where tokens are.
+    /// Returns the URL of the token endpoint.
     pub fn token_url(&self) -> String {
         format!("http://{}/token", self.address)
     }
 
-    /// How often the keys have been read.
+    /// Returns how often the key set has been requested.
     pub fn key_reads(&self) -> usize {
         self.shared.key_reads.load(Ordering::Relaxed)
     }
 
-    /// Signs by another key from now on. The former ones are still published.
+    /// Switches to a new signing key. The previous keys are still published.
     pub fn change_key(&self) -> anyhow::Result<()> {
         let key = EncodingKey::from_ec_der(&KeyPair::generate()?.serialize_der());
         self.shared.keys.lock().unwrap_or_else(PoisonError::into_inner).push(key);
         Ok(())
     }
 
-    /// A token for [`CLIENT`], with `changes` to what it says.
+    /// Issues a token for [`CLIENT`]. `changes` adds or overrides claims.
     pub fn token(&self, changes: &Value) -> anyhow::Result<String> {
         self.shared.token(changes)
     }
 }
 
 impl Drop for IdentityProvider {
-    /// The next connection ends its thread.
+    /// Opens one more connection, which makes the server thread exit.
     fn drop(&mut self) {
         self.shared = Arc::default();
         TcpStream::connect(&self.address).ok();
@@ -114,7 +114,7 @@ impl Shared {
 fn serve(listener: &TcpListener, shared: &Weak<Shared>) {
     for stream in listener.incoming().flatten() {
         let Some(shared) = shared.upgrade() else { return };
-        // A client that leaves is its own business.
+        // Ignore errors of clients that disconnect.
         answer(&shared, stream).ok();
     }
 }

@@ -9,8 +9,8 @@ use anyhow::{Context, ensure};
 
 use crate::paths;
 
-/// `java` with Kafka's class path, without the class to run. Heap and compiler are those of a short-lived small program,
-/// and the classes come from the archive that `make kafka` wrote.
+/// Builds a `java` command with Kafka's class path but no main class. The heap and JIT settings suit a small, short-lived
+/// program, and classes are loaded from the archive that `make kafka` wrote.
 ///
 /// # Panics
 /// If the jars are missing.
@@ -18,7 +18,7 @@ pub fn java() -> Command {
     java_with(Path::new(""))
 }
 
-/// [`java`] with further classes.
+/// Like [`java`], with additional classes on the class path.
 ///
 /// # Panics
 /// If the jars are missing.
@@ -32,7 +32,7 @@ pub fn java_with(classes: &Path) -> Command {
     command
 }
 
-/// Runs a tool to its end and yields what it printed on both outputs.
+/// Runs a tool to completion and returns its standard output and standard error.
 pub fn tool(class: &str, arguments: &[&str]) -> anyhow::Result<String> {
     tool_with_input(class, arguments, "")
 }
@@ -44,12 +44,12 @@ pub fn tool_with_input(class: &str, arguments: &[&str], input: &str) -> anyhow::
     run(command, input).with_context(|| format!("run {class} {}", arguments.join(" ")))
 }
 
-/// Runs a command to its end and yields what it printed on both outputs; a failure carries them too.
+/// Runs a command to completion and returns its standard output and standard error. On failure, the error contains them.
 pub fn run(mut command: Command, input: &str) -> anyhow::Result<String> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut stdin = child.stdin.take().context("the input is piped")?;
     let input = input.to_owned();
-    // A program that ends without reading is judged by its status, not by the broken pipe.
+    // Ignore a broken pipe: if the program exits without reading its input, only its exit status matters.
     let writer = thread::spawn(move || stdin.write_all(input.as_bytes()).ok());
     let output = child.wait_with_output()?;
     writer.join().ok();

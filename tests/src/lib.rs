@@ -1,7 +1,7 @@
-//! The harness of the tests that need a running broker: its process, the reference broker, and real clients.
+//! The harness for tests that need a running broker: the broker process, the reference broker, and real clients.
 //!
-//! `MILENA_TEST_BROKER=kafka` puts Apache Kafka in the place of the broker, for every test that asks for a
-//! [`TestBroker`]: a test that fails on both is wrong about Kafka, or its client is.
+//! With `MILENA_TEST_BROKER=kafka`, every test that starts a [`TestBroker`] runs against Apache Kafka instead. If a test fails on
+//! both brokers, the test or its client makes a wrong assumption about Kafka.
 
 pub mod broker;
 pub mod ca;

@@ -1,26 +1,26 @@
-//! A network of this test alone: hosts on one switch, and cuts between them, one way or both.
+//! A private network for one test: hosts on one switch, with network partitions between them in one or both directions.
 //!
-//! A host is a network namespace with one address; the switch is a bridge in a namespace of its own, so that no firewall
-//! of the machine has a say. A cut drops what a host hears from another, silently, as a broken cable does. The test itself
-//! has an address too and is never cut. Making namespaces takes root.
+//! A host is a network namespace with one address. The switch is a bridge in a separate namespace, so that the machine's firewall
+//! does not apply. A cut silently drops the packets that one host receives from another, like a broken cable. The test process
+//! also has an address and is never disconnected. Creating namespaces requires root.
 //!
-//! Everything is named after the process and goes with the value, also when a test panics. What a killed test left behind
-//! goes at the next start, its processes too.
+//! All names contain the process id. Everything is removed when the `Network` is dropped, even if the test panics. The next start
+//! removes the namespaces and processes that a killed test left behind.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{self, Command};
 
-/// Before the names of all namespaces and of the interface of the test.
+/// Name prefix of all namespaces and of the test's network interface.
 const PREFIX: &str = "milena";
-/// Addresses for tests of networks (RFC 2544): 198.18.0.0/15, a /24 of them for each test.
+/// Number of /24 subnets in 198.18.0.0/15, the range for network tests (RFC 2544). Each test uses one subnet.
 const SUBNETS: u32 = 512;
-/// Only what a host hears is dropped: sets of senders, empty at first.
+/// Firewall rules that drop incoming packets from a set of senders. The set is initially empty.
 const FIREWALL: &str = "add table inet cut; add set inet cut silenced { type ipv4_addr; }; \
     add chain inet cut input { type filter hook input priority 0; }; \
     add rule inet cut input ip saddr @silenced drop";
 
-/// Where a program runs: a namespace and its address.
+/// A network namespace and its address, in which programs can run.
 #[derive(Debug, Clone)]
 pub struct Host {
     namespace: String,
@@ -35,13 +35,13 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes so many hosts that all hear each other.
+    /// Creates `hosts` hosts that can all reach each other.
     ///
     /// # Panics
     /// Without root, or without the packages that `make setup` installs.
     pub fn start(hosts: usize) -> Self {
         sweep();
-        let name = |what: &str| format!("{PREFIX}-{}-{what}", process::id());
+        let name = |suffix: &str| format!("{PREFIX}-{}-{suffix}", process::id());
         let subnet = free_subnet();
         let host = |number: usize| Host {
             namespace: name(&number.to_string()),
@@ -72,15 +72,15 @@ impl Network {
         network
     }
 
-    /// Its hosts, in their order.
+    /// Returns the hosts in order.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// Lets `to` hear nothing from `from` any more; the other way stays as it is.
+    /// Drops all packets from `from` to `to`. The opposite direction is not affected.
     ///
     /// # Panics
-    /// If the firewall refuses.
+    /// If the firewall command fails.
     pub fn cut(&self, from: &Host, to: &Host) {
         let Host { namespace, .. } = to;
         must(&format!(
@@ -89,10 +89,10 @@ impl Network {
         ));
     }
 
-    /// Lets every host hear every other again.
+    /// Removes all cuts, so that every host can reach every other host again.
     ///
     /// # Panics
-    /// If the firewall refuses.
+    /// If the firewall command fails.
     pub fn heal(&self) {
         let heal =
             |host: &Host| format!("ip netns exec {} nft 'flush set inet cut silenced'\n", host.namespace);
@@ -107,12 +107,12 @@ impl Drop for Network {
 }
 
 impl Host {
-    /// Its address, without a port.
+    /// Returns the host's IP address.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The same command, run on this host, under the same process id.
+    /// Wraps `command` so that it runs on this host. The wrapper keeps the process id.
     pub fn enter(&self, command: &Command) -> Command {
         let mut inside = Command::new("ip");
         inside.args(["netns", "exec", &self.namespace]).arg(command.get_program()).args(command.get_args());
@@ -122,8 +122,8 @@ impl Host {
                 None => inside.env_remove(name),
             };
         }
-        if let Some(folder) = command.get_current_dir() {
-            inside.current_dir(folder);
+        if let Some(dir) = command.get_current_dir() {
+            inside.current_dir(dir);
         }
         inside
     }
@@ -133,7 +133,7 @@ fn interface() -> String {
     format!("{PREFIX}{}", process::id())
 }
 
-/// The first three numbers of addresses that this machine has no way to yet.
+/// Returns the first three octets of a subnet to which this machine has no route yet.
 fn free_subnet() -> String {
     let routes = shell("ip -4 route show table all").1;
     let subnets = (0..SUBNETS).map(|add| (process::id() + add) % SUBNETS);
@@ -141,7 +141,7 @@ fn free_subnet() -> String {
     subnets.find(|subnet| !routes.contains(&format!("{subnet}."))).expect("one of 512 subnets is free")
 }
 
-/// Removes the networks of processes that are gone.
+/// Removes the networks of processes that no longer exist.
 fn sweep() {
     let namespaces = shell("ip netns list").1;
     let owners = namespaces.lines().filter_map(|line| line.strip_prefix(PREFIX)?.split('-').nth(1));
@@ -153,7 +153,7 @@ fn sweep() {
     }
 }
 
-/// Removes the network of a process, and whatever still runs in it.
+/// Removes the network of a process and kills all processes that still run in it.
 fn remove(owner: &str) {
     let prefix = format!("{PREFIX}-{owner}-");
     shell(&format!("ip link delete {PREFIX}{owner}"));
@@ -166,18 +166,18 @@ fn remove(owner: &str) {
 }
 
 fn must(script: &str) {
-    let (is_done, said) = shell(script);
+    let (is_done, output_lines) = shell(script);
     assert!(
         is_done,
-        "a network of namespaces takes root, and iproute2 and nftables (make setup); this failed:\n{script}\n{said}"
+        "a network of namespaces requires root, iproute2 and nftables (make setup); this failed:\n{script}\n{output_lines}"
     );
 }
 
-/// Runs a script until a command of it fails; whether none did, and what it said.
+/// Runs a script and stops at the first failing command. Returns whether it succeeded, and its output.
 fn shell(script: &str) -> (bool, String) {
     let output = Command::new("sh").args(["-ec", script]).output().expect("a shell");
-    let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    (output.status.success(), said.concat())
+    let output_lines = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    (output.status.success(), output_lines.concat())
 }
 
 #[cfg(test)]
@@ -201,32 +201,32 @@ socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(sys.argv[1].encode(), (s
     }
 
     fn listen(host: &Host) -> Process {
-        let mut ear = python(host, &[LISTEN, host.address()]);
-        ear.line_with("listening", PATIENCE);
-        ear
+        let mut listener = python(host, &[LISTEN, host.address()]);
+        listener.line_with("listening", PATIENCE);
+        listener
     }
 
     fn send(from: &Host, word: &str, to: &Host) {
-        let mut mouth = python(from, &[SEND, word, to.address()]);
-        let status = eventually("a datagram sent", PATIENCE, || mouth.ended());
-        assert!(status.success(), "{:?}", mouth.lines());
+        let mut sender = python(from, &[SEND, word, to.address()]);
+        let status = eventually("a datagram sent", PATIENCE, || sender.ended());
+        assert!(status.success(), "{:?}", sender.lines());
     }
 
     #[test]
     fn cut_is_one_way_until_it_is_healed_and_nothing_is_left() {
         let network = Network::start(2);
         let [one, two] = network.hosts() else { panic!("two hosts") };
-        let (mut ear_of_one, mut ear_of_two) = (listen(one), listen(two));
+        let (mut listener_one, mut listener_two) = (listen(one), listen(two));
         send(one, "before", two);
-        ear_of_two.line_with("before", PATIENCE);
+        listener_two.line_with("before", PATIENCE);
         network.cut(one, two);
         send(one, "meanwhile", two);
         send(two, "back", one);
-        ear_of_one.line_with("back", PATIENCE);
+        listener_one.line_with("back", PATIENCE);
         network.heal();
         send(one, "after", two);
-        ear_of_two.line_with("after", PATIENCE);
-        assert_eq!(ear_of_two.lines(), ["listening", "before", "after"]);
+        listener_two.line_with("after", PATIENCE);
+        assert_eq!(listener_two.lines(), ["listening", "before", "after"]);
         drop(network);
         let (namespaces, links) = (shell("ip netns list").1, shell("ip -o link show").1);
         let mine = format!("{PREFIX}-{}-", process::id());

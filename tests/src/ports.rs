@@ -1,7 +1,7 @@
-//! Ports of 127.0.0.1 for the processes that tests start.
+//! Allocates ports on 127.0.0.1 for the processes that tests start.
 //!
-//! A broker gets its ports before it binds them, and leaves them unbound during a restart. Test programs run side by side, so each
-//! claims whole blocks of ports: it keeps a UDP socket on the first port of a block until it ends.
+//! A broker gets its ports before it binds them, and they are unbound during a restart. Test programs run in parallel, so each
+//! program reserves whole blocks of ports. It does so by keeping a UDP socket on the first port of a block until it exits.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -9,19 +9,19 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// The blocks end below the ports that Linux gives to connections.
+/// All blocks are below Linux's ephemeral port range.
 const FIRST_PORT: u16 = 10_000;
 const BLOCKS: u16 = 200;
 const PORTS_PER_BLOCK: u16 = 100;
 
 static CLAIMED: Mutex<Blocks> = Mutex::new(Blocks::new());
 
-/// A port that no socket listens on, and that no test of this machine gets again while this process lives.
+/// Returns a port that no socket listens on. No other test on this machine gets it while this process runs.
 pub fn free_port() -> io::Result<u16> {
     CLAIMED.lock().unwrap_or_else(PoisonError::into_inner).free_port()
 }
 
-/// The blocks of one process.
+/// The port blocks that one process has reserved.
 struct Blocks {
     claims: Vec<UdpSocket>,
     unused: Range<u16>,
@@ -41,15 +41,16 @@ impl Blocks {
         }
     }
 
-    /// Begins at a random block, because the clients of a test that has just ended may still dial its ports.
+    /// Reserves another block. Starts at a random block, because the clients of a test that has just ended may still connect to
+    /// its ports.
     fn claim(&mut self) -> io::Result<()> {
         let random = (RandomState::new().hash_one(()) % u64::from(BLOCKS)) as u16;
-        let (first, claim) = (random..BLOCKS)
+        let (first, reservation) = (random..BLOCKS)
             .chain(0..random)
             .map(|block| FIRST_PORT + block * PORTS_PER_BLOCK)
             .find_map(|first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?)))
             .ok_or(io::ErrorKind::AddrInUse)?;
-        self.claims.push(claim);
+        self.claims.push(reservation);
         self.unused = first..first + PORTS_PER_BLOCK;
         Ok(())
     }

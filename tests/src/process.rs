@@ -1,4 +1,4 @@
-//! A child process whose output is kept, and which does not outlive the test.
+//! A child process whose output is captured and which is killed when the test ends.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -9,36 +9,36 @@ use std::{fs, io, thread};
 
 use crate::wait::{eventually, within};
 
-/// Lines shown when a test fails.
+/// Number of output lines that are printed when a test fails.
 const SHOWN_LINES_MAX: usize = 60;
 
 /// How long a process may take to stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long after its end the outputs of a process are read. A child of it may hold them open for longer.
+/// How long to keep reading the output after a process has exited. One of its children may keep the pipes open for longer.
 const LAST_WORDS_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A running program.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// Open for as long as it shall go on.
+    /// Standard input. Kept open while the program must keep running.
     input: Option<ChildStdin>,
     lines: Arc<Mutex<Vec<String>>>,
     collectors: Vec<JoinHandle<()>>,
-    /// When its end was first seen.
+    /// When the exit of the process was first observed.
     ended: Option<Instant>,
 }
 
 impl Process {
-    /// Starts `command`; both its outputs are collected line by line.
+    /// Starts `command` and captures its standard output and standard error line by line.
     pub fn start(command: Command) -> io::Result<Self> {
         let mut process = Self::start_held(command)?;
         process.release();
         Ok(process)
     }
 
-    /// Starts a program that does not end before its standard input does, which is at [`Process::release`].
+    /// Starts a program that runs until its standard input is closed by [`Process::release`].
     pub fn start_held(mut command: Command) -> io::Result<Self> {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -49,22 +49,22 @@ impl Process {
         Ok(Self { input: child.stdin.take(), child, lines, collectors, ended: None })
     }
 
-    /// Ends its standard input.
+    /// Closes the program's standard input.
     pub fn release(&mut self) {
         self.input = None;
     }
 
-    /// Its id.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has printed so far.
+    /// Returns the lines that the program has printed so far.
     pub fn lines(&self) -> Vec<String> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How it ended, if it has and all that it printed is among its lines.
+    /// Returns the exit status once the program has exited and all of its output is captured.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().ok().flatten()?;
         let ended = *self.ended.get_or_insert_with(Instant::now);
@@ -72,12 +72,12 @@ impl Process {
         (is_read || ended.elapsed() > LAST_WORDS_PATIENCE).then_some(status)
     }
 
-    /// Waits for a line that holds `part`.
+    /// Waits for a line that contains `part`.
     ///
     /// # Panics
-    /// If there is none within `patience`, or the program ended first.
-    pub fn line_with(&mut self, part: &str, patience: Duration) -> String {
-        eventually(part, patience, || {
+    /// If no such line appears within `timeout`, or the program exits first.
+    pub fn line_with(&mut self, part: &str, timeout: Duration) -> String {
+        eventually(part, timeout, || {
             let ended = self.ended();
             let line = self.lines().into_iter().find(|line| line.contains(part));
             if let (None, Some(status)) = (&line, ended) {
@@ -87,42 +87,42 @@ impl Process {
         })
     }
 
-    /// Sends a signal by name, such as `TERM`. After `STOP` none of its threads runs any more.
+    /// Sends a signal by name, such as `TERM`. For `STOP`, waits until all threads have stopped.
     ///
     /// # Panics
-    /// If it cannot be sent.
+    /// If the signal cannot be sent.
     pub fn signal(&self, name: &str) {
         let status = Command::new("kill").arg(format!("-{name}")).arg(self.id().to_string()).status();
         assert!(status.is_ok_and(|status| status.success()), "kill -{name} {}", self.id());
         if name == "STOP" {
-            // The others run until the one thread that takes the signal has had its turn.
+            // The other threads keep running until the thread that receives the signal is scheduled.
             eventually("a stopped process", STOP_PATIENCE, || is_stopped(self.id()).then_some(()));
         }
     }
 
-    /// Kills it as the operating system does for want of memory: without a chance to act.
+    /// Kills the process with SIGKILL, as the out-of-memory killer does.
     pub fn kill(&mut self) {
         self.child.kill().ok();
         self.child.wait().ok();
         within(LAST_WORDS_PATIENCE, || self.ended());
     }
 
-    /// Asks it to end, and waits.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Panics
-    /// If it does not end within `patience`.
-    pub fn terminate(&mut self, patience: Duration) -> ExitStatus {
+    /// If the process does not exit within `timeout`.
+    pub fn terminate(&mut self, timeout: Duration) -> ExitStatus {
         self.signal("TERM");
         let started = Instant::now();
-        let status = eventually("end after SIGTERM", patience, || self.ended());
+        let status = eventually("end after SIGTERM", timeout, || self.ended());
         eprintln!("process {} ended {:?} after SIGTERM", self.id(), started.elapsed());
         status
     }
 
-    /// Resident memory in bytes.
+    /// Returns the resident memory in bytes.
     ///
     /// # Panics
-    /// If it has ended.
+    /// If the process has exited.
     pub fn resident_bytes(&self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("a running process");
@@ -137,8 +137,8 @@ impl Drop for Process {
         self.kill();
         if thread::panicking() {
             let lines = self.lines();
-            let shown = &lines[lines.len().saturating_sub(SHOWN_LINES_MAX)..];
-            eprintln!("last output of process {}:\n{}", self.id(), shown.join("\n"));
+            let output = &lines[lines.len().saturating_sub(SHOWN_LINES_MAX)..];
+            eprintln!("last output of process {}:\n{}", self.id(), output.join("\n"));
         }
     }
 }
@@ -152,11 +152,11 @@ fn collect(output: impl Read + Send + 'static, lines: Arc<Mutex<Vec<String>>>) -
     })
 }
 
-/// Whether the kernel holds every thread of the process.
+/// Returns true if every thread of the process is stopped.
 fn is_stopped(process: u32) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{process}/task")) else { return false };
     let state = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("stat")).ok();
-    // Behind the name, which is in parentheses and may hold any.
-    let is_held = |stat: &str| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'));
-    threads.flatten().filter_map(state).all(|stat| is_held(&stat))
+    // The state follows the command name, which is in parentheses and may itself contain parentheses.
+    let is_thread_stopped = |stat: &str| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'));
+    threads.flatten().filter_map(state).all(|stat| is_thread_stopped(&stat))
 }

@@ -1,16 +1,16 @@
-//! Random choices that a seed and a step decide alone.
+//! Deterministic random choices that depend only on a seed and a step number.
 
-/// A generator of choices (SplitMix64). A clone makes the same choices again.
+/// A random number generator (SplitMix64). A clone produces the same sequence.
 #[derive(Debug, Clone)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// The choices of one step.
+    /// Creates the generator for one step.
     pub fn new(seed: u64, step: u64) -> Self {
-        let mut dice =
+        let mut random =
             Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ step.wrapping_mul(0xd1b5_4a32_d192_ed03));
-        dice.next();
-        dice
+        random.next();
+        random
     }
 
     fn next(&mut self) -> u64 {
@@ -21,7 +21,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`.
+    /// Returns a number below `end`.
     ///
     /// # Panics
     /// If `end` is 0.
@@ -29,7 +29,7 @@ impl Dice {
         (self.next() % end as u64) as usize
     }
 
-    /// A number of `from..=to`.
+    /// Returns a number in `from..=to`.
     ///
     /// # Panics
     /// If `to` is below `from`.
@@ -37,25 +37,25 @@ impl Dice {
         from + (self.next() % (to - from + 1) as u64) as i64
     }
 
-    /// True in `percent` of the cases.
+    /// Returns true in `percent` percent of the calls.
     pub fn percent(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
 
-    /// One of `choices`.
+    /// Returns one of `choices`.
     ///
     /// # Panics
-    /// If there are none.
+    /// If `choices` is empty.
     pub fn of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
 
-    /// One of `usual`, seldom one of `odd`.
+    /// Returns one of `usual` in most calls, and rarely one of `odd`.
     pub fn mostly<T: Copy>(&mut self, usual: &[T], odd: &[T]) -> T {
         if self.percent(12) { self.of(odd) } else { self.of(usual) }
     }
 
-    /// None to `most` things.
+    /// Generates between 0 and `most` items with `one`. A single item is the most likely result.
     pub fn several<T>(&mut self, most: usize, mut one: impl FnMut(&mut Self) -> T) -> Vec<T> {
         let count = if self.percent(60) { 1 } else { self.below(most + 1) };
         (0..count).map(|_| one(self)).collect()

@@ -1,4 +1,4 @@
-//! The requests of a transactional producer, and of its `read_committed` reader, for tests that send them at will.
+//! Builds the requests of a transactional producer and of a `read_committed` consumer, for tests that send them directly.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,25 +10,25 @@ use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
 
 const FETCH_BYTES: i32 = 1 << 20;
 
-/// What InitProducerId and EndTxn name.
+/// The producer id and epoch, as used by InitProducerId and EndTxn.
 pub type Producer = (ProducerId, ProducerEpoch);
 
-/// Asks for the producer of an id.
+/// Builds an InitProducerId request for a transactional id.
 pub fn init(id: &'static str, transaction_timeout_ms: i32) -> InitProducerIdRequest {
     InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms, ..Default::default() }
 }
 
-/// One record for partition 0.
+/// Builds a Produce request with one record for partition 0.
 ///
 /// # Panics
-/// Where the clock stands before 1970.
+/// If the system clock is before 1970.
 pub fn produce(id: &'static str, topic: &'static str, producer: Producer, sequence: i32) -> ProduceRequest {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is set").as_millis();
     let timestamp = Timestamp(i64::try_from(now).unwrap_or(i64::MAX));
     produce_at(timestamp, id, topic, (producer, sequence))
 }
 
-/// One record for partition 0, with the timestamp that its producer gives it.
+/// Builds a Produce request with one record for partition 0, with the given timestamp.
 pub fn produce_at(
     timestamp: Timestamp,
     id: &'static str,
@@ -43,7 +43,7 @@ pub fn produce_at(
     ProduceRequest { transactional_id: Some(id.into()), acks: -1, timeout_ms: 30_000, topic_data }
 }
 
-/// Commits, or aborts.
+/// Builds an EndTxn request that commits or aborts the transaction.
 pub fn end(id: &'static str, producer: Producer, committed: bool) -> EndTxnRequest {
     EndTxnRequest {
         transactional_id: id.into(),
@@ -53,7 +53,7 @@ pub fn end(id: &'static str, producer: Producer, committed: bool) -> EndTxnReque
     }
 }
 
-/// Reads what is committed in partition 0.
+/// Builds a `read_committed` Fetch request for partition 0.
 pub fn read_committed(topic: &'static str) -> FetchRequest {
     let partition = FetchPartition { partition_max_bytes: FETCH_BYTES, ..FetchPartition::default() };
     let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..FetchTopic::default() };

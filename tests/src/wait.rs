@@ -3,20 +3,20 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pause between two looks at a condition.
+/// Pause between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Looks until `probe` yields something.
+/// Polls `probe` until it returns a value.
 ///
 /// # Panics
-/// If it does not within `patience`; the message names `what`.
-pub fn eventually<T>(what: &str, patience: Duration, probe: impl FnMut() -> Option<T>) -> T {
-    within(patience, probe).unwrap_or_else(|| panic!("{what}: not within {patience:?}"))
+/// If `probe` returns no value within `timeout`. The message includes `description`.
+pub fn eventually<T>(description: &str, timeout: Duration, probe: impl FnMut() -> Option<T>) -> T {
+    within(timeout, probe).unwrap_or_else(|| panic!("{description}: not within {timeout:?}"))
 }
 
-/// Looks until `probe` yields something; `None` if it does not within `patience`.
-pub fn within<T>(patience: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + patience;
+/// Polls `probe` until it returns a value. Returns `None` after `timeout`.
+pub fn within<T>(timeout: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + timeout;
     loop {
         let found = probe();
         if found.is_some() || Instant::now() >= deadline {

@@ -14,7 +14,7 @@ import org.apache.kafka.common.utils.Exit;
 /**
  * Runs tools of Apache Kafka one after the other in one process.
  *
- * A line of standard input is a call: standard input, class and arguments, each in Base64. The answer is a line with the
+ * A line of standard input is a call: standard input, class and arguments, each in Base64. The response is a line with the
  * exit code and what the tool printed on standard output, in Base64.
  */
 public class Tools {
@@ -27,7 +27,7 @@ public class Tools {
 
     public static void main(String[] arguments) throws Exception {
         Exit.Procedure exit = (status, message) -> {
-            // Some tools catch this exception and exit once more: the first time counts.
+            // Some tools catch this exception and exit again. Only the first exit code counts.
             if (code == null) {
                 code = status;
                 System.out.flush();
@@ -59,12 +59,12 @@ public class Tools {
         try {
             Class.forName(tool).getMethod("main", String[].class).invoke(null, (Object) arguments);
         } catch (InvocationTargetException thrown) {
-            // An exception that leaves main ends a process with 1.
+            // An uncaught exception in main makes a process exit with code 1.
             if (code == null) {
                 code = 1;
             }
         }
-        // What a process does at its end, such as sending the last records.
+        // Run the shutdown hooks, which for example send the last records.
         HOOKS.forEach(Runnable::run);
         HOOKS.clear();
         return code == null ? 0 : code;

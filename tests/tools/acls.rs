@@ -1,5 +1,5 @@
-//! `kafka-acls` and the passwords of `kafka-configs` on a broker with access control: the same lines as Apache Kafka's tools
-//! print, which have no order.
+//! Tests `kafka-acls` and the SCRAM credentials of `kafka-configs` on a broker with authorization. The output must have the same
+//! lines as that of Apache Kafka's tools, in any order.
 
 use std::process::Command;
 
@@ -36,7 +36,7 @@ fn milena(tool: &str, bootstrap: &str, arguments: &[&str]) -> anyhow::Result<Str
     java::run(command, "")
 }
 
-/// The lines in an order, without traces of Java.
+/// Returns the trimmed, non-empty lines in sorted order.
 fn sorted(printed: &str) -> Vec<String> {
     let lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
     let mut lines: Vec<_> = lines.map(ToOwned::to_owned).collect();
@@ -72,10 +72,10 @@ fn passwords_of_users_are_set_and_shown() {
         let done = configs(&["--alter", "--add-config", password]).unwrap();
         assert_eq!(done, "Completed updating config for user alice.\n");
     }
-    let shown = configs(&["--describe"]).unwrap();
+    let output = configs(&["--describe"]).unwrap();
     let expected = "SCRAM credential configs for user-principal 'alice' are SCRAM-SHA-256=iterations=8192, \
                     SCRAM-SHA-512=iterations=4096\n";
-    assert_eq!(shown, expected);
+    assert_eq!(output, expected);
     configs(&["--alter", "--delete-config", "SCRAM-SHA-256,SCRAM-SHA-512"]).unwrap_err();
     configs(&["--alter", "--delete-config", "SCRAM-SHA-256"]).unwrap();
     assert_eq!(configs(&["--describe"]).unwrap(), expected.replace("SCRAM-SHA-256=iterations=8192, ", ""));

@@ -1,20 +1,20 @@
-//! The table of calls. `{b}` is the address of the broker, `{c}` that of its controller, `{d}` a folder with files,
-//! `{l}` its log directory.
+//! Parses the table of tool calls. `{b}` is the address of the broker, `{c}` the address of its controller, `{d}` a directory
+//! with input files, and `{l}` the broker's log directory.
 
 /// A call of a tool.
 #[derive(Debug)]
 pub(crate) struct Call {
-    /// As it stands in the table.
+    /// The original line of the table.
     pub(crate) text: String,
     pub(crate) tool: String,
     pub(crate) arguments: Vec<String>,
     pub(crate) input: String,
-    /// Why its output or exit code differs.
+    /// The reason why the output or exit code is expected to differ from Kafka's.
     pub(crate) difference: Option<String>,
 }
 
-/// A line is a call as a shell has it, with its input behind `<<`. A line that begins with `~` says why the next call
-/// differs, one that begins with `#` is a title.
+/// Parses the table. Each line is a call in shell syntax, with its standard input after `<<`. A line that starts with `~` gives
+/// the reason why the next call differs. A line that starts with `#` is a heading.
 pub(crate) fn read(table: &str) -> Vec<Call> {
     let mut difference = None;
     let mut calls = Vec::new();
@@ -30,7 +30,7 @@ pub(crate) fn read(table: &str) -> Vec<Call> {
     calls
 }
 
-/// One line.
+/// Parses one line.
 pub(crate) fn one(line: &str) -> Call {
     let (command, input) = line.split_once(" << ").unwrap_or((line, ""));
     let mut words = words(command).into_iter();
@@ -43,7 +43,7 @@ pub(crate) fn one(line: &str) -> Call {
     }
 }
 
-/// Words between blanks; single quotes hold words together.
+/// Splits a command at spaces. Single quotes group words into one argument.
 fn words(text: &str) -> Vec<String> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);
     for letter in text.chars() {

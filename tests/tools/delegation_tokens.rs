@@ -1,4 +1,5 @@
-//! `kafka-delegation-tokens` of both sides, each on the broker of the other. Clients of Java log in by the tokens.
+//! Runs Kafka's and Milena's `kafka-delegation-tokens`, each against the other's broker. Java clients authenticate with the
+//! tokens.
 
 use std::fs;
 use std::process::Command;
@@ -43,17 +44,17 @@ impl Stage {
         Self { _broker: broker, folder: TempDir::new().unwrap(), address }
     }
 
-    /// Writes the settings of a client.
-    fn config(&self, name: &str, mechanism: &str, login: &str) -> String {
+    /// Writes a client configuration file and returns its path.
+    fn config(&self, name: &str, mechanism: &str, jaas_config: &str) -> String {
         let path = self.folder.path().join(name);
         let text = format!(
-            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={MODULES}.{login};\n"
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={MODULES}.{jaas_config};\n"
         );
         fs::write(&path, text).unwrap();
         path.to_string_lossy().into_owned()
     }
 
-    /// What a tool prints, or that it failed.
+    /// Runs a tool and returns its output, or an error if it fails.
     fn run(&self, flavor: Flavor, (tool, class): (&str, &str), arguments: &[&str]) -> anyhow::Result<String> {
         let arguments = [&["--bootstrap-server", &self.address], arguments].concat();
         if flavor == Flavor::Kafka {
@@ -76,54 +77,54 @@ fn each_tool_works_with_the_broker_of_the_other() {
     for (broker, [creator, changer]) in
         [(Flavor::Milena, [Flavor::Kafka, Flavor::Milena]), (Flavor::Kafka, [Flavor::Milena, Flavor::Kafka])]
     {
-        let stage = Stage::start(broker);
-        let alice = stage.config(
+        let fixture = Stage::start(broker);
+        let alice = fixture.config(
             "alice",
             "PLAIN",
             "plain.PlainLoginModule required username=\"alice\" password=\"a\"",
         );
         let create =
             "--create --max-life-time-period -1 --renewer-principal User:bob --renewer-principal User:carol";
-        let created = stage.tokens(creator, &alice, create).unwrap();
+        let created = fixture.tokens(creator, &alice, create).unwrap();
         let renewers =
             "Calling create token operation with renewers :[User:bob, User:carol] , max-life-time-period :-1";
         assert!(created.starts_with(renewers), "{created}");
         // The table is the same, whichever tool prints it.
         let (_, table) = created.split_once("\n\n").unwrap();
         for tool in [Flavor::Kafka, Flavor::Milena] {
-            let described = stage.tokens(tool, &alice, "--describe --owner-principal User:alice").unwrap();
+            let described = fixture.tokens(tool, &alice, "--describe --owner-principal User:alice").unwrap();
             let expected = format!(
                 "Calling describe token operation for owners: [User:alice]\nTotal number of tokens : 1\n{table}"
             );
             assert_eq!(described, expected, "{tool:?}");
         }
-        // Apache Kafka's tool asks for the tokens of nobody then.
+        // Without an owner, Apache Kafka's tool requests the tokens of an empty list of owners.
         for (tool, count) in [(Flavor::Kafka, 0), (Flavor::Milena, 1)] {
-            let described = stage.tokens(tool, &alice, "--describe").unwrap();
+            let described = fixture.tokens(tool, &alice, "--describe").unwrap();
             assert!(
                 described.contains(&format!("Total number of tokens : {count}\n")),
                 "{tool:?}: {described}"
             );
         }
         let cells: Vec<&str> = table.lines().last().unwrap().split_whitespace().collect();
-        let login = format!(
+        let jaas_config = format!(
             "scram.ScramLoginModule required username=\"{}\" password=\"{}\" tokenauth=\"true\"",
             cells[0], cells[1]
         );
-        let by_token = stage.config("token", "SCRAM-SHA-256", &login);
+        let by_token = fixture.config("token", "SCRAM-SHA-256", &jaas_config);
         for tool in [Flavor::Kafka, Flavor::Milena] {
             let topics = ("kafka-topics", "org.apache.kafka.tools.TopicCommand");
-            stage.run(tool, topics, &["--command-config", &by_token, "--list"]).unwrap();
-            let refused = format!("{:#}", stage.tokens(tool, &by_token, create).unwrap_err());
-            assert!(refused.contains("not allowed on PLAINTEXT/1-way SSL channels"), "{tool:?}: {refused}");
+            fixture.run(tool, topics, &["--command-config", &by_token, "--list"]).unwrap();
+            let error = format!("{:#}", fixture.tokens(tool, &by_token, create).unwrap_err());
+            assert!(error.contains("not allowed on PLAINTEXT/1-way SSL channels"), "{tool:?}: {error}");
         }
         let renewed =
-            stage.tokens(changer, &alice, &format!("--renew --renew-time-period -1 --hmac {}", cells[1]));
+            fixture.tokens(changer, &alice, &format!("--renew --renew-time-period -1 --hmac {}", cells[1]));
         assert!(renewed.unwrap().contains("\nCompleted renew operation. New expiry date : 2"));
         let expire = format!("--expire --expiry-time-period -1 --hmac {}", cells[1]);
-        let expired = stage.tokens(changer, &alice, &expire).unwrap();
+        let expired = fixture.tokens(changer, &alice, &expire).unwrap();
         assert!(expired.contains("\nCompleted expire operation. New expiry date : 2"), "{expired}");
-        let missing = format!("{:#}", stage.tokens(changer, &alice, &expire).unwrap_err());
+        let missing = format!("{:#}", fixture.tokens(changer, &alice, &expire).unwrap_err());
         assert!(
             missing.contains("DelegationTokenNotFoundException: Delegation Token is not found"),
             "{missing}"

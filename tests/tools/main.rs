@@ -1,10 +1,10 @@
-//! Calls of Kafka's command-line tools and of ours: standard output, exit code and the state of the cluster afterwards are
-//! the same.
+//! Compares Kafka's command-line tools with Milena's. Standard output, exit code and the resulting cluster state must be the
+//! same.
 //!
-//! Each line of `calls.txt` goes through Apache Kafka's tool against one broker, and through ours against another one in the
-//! same state.
+//! Each line of `calls.txt` runs with Apache Kafka's tool against one broker, and with Milena's tool against another broker in
+//! the same state.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 use milena_tests::{Flavor, TestBroker};
 
@@ -35,7 +35,7 @@ fn every_call_does_what_it_does_in_kafka() {
             None if expected != found => {
                 failures.push(format!("{text}\n--- Apache Kafka: {expected}\n--- Milena: {found}"));
             }
-            // A difference that is gone has no place in the table.
+            // A difference that no longer exists must be removed from the table.
             Some(reason) if expected == found => {
                 failures.push(format!("{text}\n--- no difference: {reason}"))
             }
@@ -50,7 +50,7 @@ fn every_call_does_what_it_does_in_kafka() {
     assert!(failures.is_empty(), "{} of {} calls:\n\n{}", failures.len(), calls.len(), failures.join("\n\n"));
 }
 
-/// The lines that the other text lacks.
+/// Returns the lines of `text` that are not in `other`.
 fn only(text: &str, other: &str) -> String {
     let lines = text.lines().filter(|line| other.lines().all(|other| other != *line));
     lines.collect::<Vec<_>>().join("; ")

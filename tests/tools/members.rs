@@ -1,4 +1,4 @@
-//! Groups with members, as both tools describe them.
+//! Compares how both tools describe groups that have members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::sides::{Kafka, Ours, Side};
 
 const TOPIC: &str = "shared";
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is asked while the group has two members.
+/// The calls that run while the group has two members.
 const CALLS: [&str; 9] = [
     "kafka-consumer-groups --bootstrap-server {b} --list --state",
     "kafka-consumer-groups --bootstrap-server {b} --describe --group readers",
@@ -47,7 +47,7 @@ fn member(admin: &Arc<Admin>) -> GroupConsumer {
     GroupConsumer::new(admin.clone(), Subscription::Topics(vec![TOPIC.to_owned()]), (group, options))
 }
 
-/// Polls until it is told to stop; yields how many records came.
+/// Polls until `stop` is notified. Returns the number of records received.
 fn keep_reading(mut member: GroupConsumer, stop: Arc<tokio::sync::Notify>) -> JoinHandle<usize> {
     tokio::spawn(async move {
         let mut count = 0;
@@ -64,7 +64,7 @@ fn keep_reading(mut member: GroupConsumer, stop: Arc<tokio::sync::Notify>) -> Jo
     })
 }
 
-/// Two members on a broker that read thirty records of three partitions.
+/// Starts two group members and waits until they have read thirty records from three partitions.
 async fn occupy(broker: &TestBroker, stop: &Arc<tokio::sync::Notify>) -> Vec<JoinHandle<usize>> {
     let options = Options { client_id: "reader".into(), ..Options::default() };
     let admin = Arc::new(Admin::new([broker.bootstrap()], options));
@@ -91,7 +91,7 @@ async fn occupy(broker: &TestBroker, stop: &Arc<tokio::sync::Notify>) -> Vec<Joi
     }
 }
 
-/// Ids of members end in a random part.
+/// Replaces member ids with a placeholder, because they end in a random part.
 fn without_ids(text: &str) -> String {
     let words = text.split_inclusive(char::is_whitespace);
     let word = |word: &str| match word.strip_prefix("reader-") {
@@ -122,7 +122,7 @@ fn groups_with_members_are_described_alike() {
     }
     members.iter().for_each(|_| stop.notify_one());
     let counts: Vec<usize> = members.into_iter().map(|member| runtime.block_on(member).unwrap()).collect();
-    // Who joins first may have read everything before the other one came.
+    // The first member may have read all records before the second one joined.
     assert_eq!([counts[..2].iter().sum::<usize>(), counts[2..].iter().sum()], [30, 30]);
 }
 
@@ -165,14 +165,14 @@ fn epochs_and_targets_are_described_alike() {
     }
 }
 
-/// Members come in any order.
+/// Sorts the lines, because members are listed in any order.
 fn sorted(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = without_ids(text).lines().map(ToOwned::to_owned).collect();
     lines.sort();
     lines
 }
 
-/// Records of every codec, and larger ones than a batch.
+/// Covers every compression codec, and records that exceed the batch size.
 #[test]
 fn records_come_back_as_they_were_sent() {
     use milena_protocol::records::Compression;
@@ -182,7 +182,7 @@ fn records_come_back_as_they_were_sent() {
     runtime.block_on(async {
         let codecs =
             [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
-        for (turn, compression) in codecs.into_iter().enumerate() {
+        for (round, compression) in codecs.into_iter().enumerate() {
             let options = ProducerOptions { compression, batch_bytes: 1000, ..ProducerOptions::default() };
             let producer = Producer::new(admin.clone(), options);
             let mut deliveries = Vec::new();
@@ -193,8 +193,8 @@ fn records_come_back_as_they_were_sent() {
                 sent.headers = vec![("h".to_owned(), None)];
                 deliveries.push(producer.send(sent).await.unwrap());
             }
-            for (place, delivery) in deliveries.into_iter().enumerate() {
-                let offset = i64::try_from(turn * 40 + place).unwrap();
+            for (position, delivery) in deliveries.into_iter().enumerate() {
+                let offset = i64::try_from(round * 40 + position).unwrap();
                 assert_eq!(delivery.outcome().await.unwrap().offset, Some(Offset(offset)));
             }
         }

@@ -15,27 +15,27 @@ const BROKER: &str = "milena broker ";
 const PORTS: [&str; 3] = ["9092", "9093", "9094"];
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A shell that finds `milena`.
-fn shell(line: &str, folder: &Path) -> Command {
+/// Builds a shell command that has `milena` on its PATH.
+fn shell(line: &str, dir: &Path) -> Command {
     let programs = paths::binary("milena").parent().unwrap().display().to_string();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
     let mut command = Command::new("bash");
-    command.args(["-c", line]).current_dir(folder).env("PATH", path).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
+    command.args(["-c", line]).current_dir(dir).env("PATH", path).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     command.env("MILENA_READY_LINE", "it serves");
     command
 }
 
-/// Runs the commands of a block and compares what they print with what the page shows.
-fn run(block: &str, folder: &Path, broker: &mut Option<Process>) {
+/// Runs the commands of a code block and compares their output with the output shown on the page.
+fn run(block: &str, dir: &Path, broker: &mut Option<Process>) {
     for call in block.split("$ ").skip(1) {
         let (line, expected) = call.split_once('\n').unwrap();
         if line.starts_with(BROKER) {
-            let mut process = Process::start(shell(&format!("exec {line}"), folder)).unwrap();
+            let mut process = Process::start(shell(&format!("exec {line}"), dir)).unwrap();
             process.line_with("it serves", PATIENCE);
             *broker = Some(process);
             continue;
         }
-        let output = shell(line, folder).output().unwrap();
+        let output = shell(line, dir).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{line}: {output:?}");
         assert!(expected.is_empty() || printed == expected, "{line}: {output:?}");
@@ -44,7 +44,7 @@ fn run(block: &str, folder: &Path, broker: &mut Option<Process>) {
 
 #[test]
 fn example_of_the_page_closes_a_broker() {
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let page =
         fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md")).unwrap();
     let section = page.split_once(SECTION).unwrap().1.split("\n## ").next().unwrap();
@@ -58,18 +58,18 @@ fn example_of_the_page_closes_a_broker() {
         let (language, block) = block.split_once('\n').unwrap();
         match language {
             "properties" if text.contains("client.properties") => {
-                fs::write(folder.path().join("client.properties"), block).unwrap();
+                fs::write(dir.path().join("client.properties"), block).unwrap();
             }
-            "properties" => fs::write(folder.path().join("server.properties"), block).unwrap(),
-            _ => run(block, folder.path(), &mut broker),
+            "properties" => fs::write(dir.path().join("server.properties"), block).unwrap(),
+            _ => run(block, dir.path(), &mut broker),
         }
         count += 1;
     }
     assert!(count >= 5 && broker.is_some(), "{section}");
     let port = section.split_once("CLIENTS://:").unwrap().1.split(',').next().unwrap();
-    let mut stranger = frame::connect(&format!("localhost:{port}")).unwrap();
+    let mut unauthenticated = frame::connect(&format!("localhost:{port}")).unwrap();
     assert!(
-        frame::exchange(&mut stranger, 12, &MetadataRequest::default()).is_err(),
-        "a client without a login"
+        frame::exchange(&mut unauthenticated, 12, &MetadataRequest::default()).is_err(),
+        "an unauthenticated client is rejected"
     );
 }

@@ -1,4 +1,4 @@
-//! The two sides of a comparison: a broker each, and the tools that speak to it.
+//! The two sides of a comparison. Each side has a broker and the tools that connect to it.
 
 use std::fmt;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -37,7 +37,7 @@ const CLASSES: [(&str, &str); 24] = [
     ("kafka-topics", "org.apache.kafka.tools.TopicCommand"),
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];
-/// Files that calls name.
+/// Input files that the calls refer to.
 const FILES: [(&str, &str); 12] = [
     ("delete.json", r#"{"partitions": [{"topic": "lines", "partition": 0, "offset": 1}], "version": 1}"#),
     (
@@ -59,10 +59,10 @@ const FILES: [(&str, &str); 12] = [
     ("topics.json", r#"{"topics": [{"topic": "plain"}, {"topic": "lines"}], "version": 1}"#),
 ];
 
-/// How lines begin that Apache Kafka prints in an order without a meaning.
+/// Prefix of the lines that Apache Kafka prints in arbitrary order.
 const QUOTAS: &str = "Quota configs for ";
 
-/// What came of a call.
+/// The exit code and output of a call.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
     exit_code: i32,
@@ -75,12 +75,12 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// What belongs to one broker and differs from the other's.
+/// The addresses and paths that differ between the two brokers.
 struct Place {
     bootstrap: String,
     controller: String,
     files: TempDir,
-    /// Its log directory, and the one whose files both sides read.
+    /// This broker's log directory, and the log directory whose files both sides read.
     data: [String; 2],
 }
 
@@ -90,25 +90,25 @@ impl Place {
         FILES.iter().for_each(|(name, text)| std::fs::write(files.path().join(name), text).unwrap());
         let [_, controller] = broker.ports();
         write_server_properties(files.path());
-        let data = [&*broker.data(), logs].map(|folder| folder.to_string_lossy().into_owned());
+        let data = [&*broker.data(), logs].map(|dir| dir.to_string_lossy().into_owned());
         Self { bootstrap: broker.bootstrap(), controller: format!("127.0.0.1:{controller}"), files, data }
     }
 
     fn fill(&self, argument: &str) -> String {
-        let folder = self.files.path().to_string_lossy();
+        let dir = self.files.path().to_string_lossy();
         argument
             .replace("{b}", &self.bootstrap)
             .replace("{c}", &self.controller)
-            .replace("{d}", &folder)
+            .replace("{d}", &dir)
             .replace("{l}", &self.data[1])
     }
 
-    /// The output without what differs from broker to broker and from call to call.
+    /// Normalizes the output by removing the parts that differ between brokers and between calls.
     fn outcome(&self, exit_code: i32, printed: &str) -> Outcome {
-        let folder = self.files.path().to_string_lossy();
+        let dir = self.files.path().to_string_lossy();
         let printed =
-            printed.replace(&*folder, "{d}").replace(&self.bootstrap, "{b}").replace(&self.controller, "{c}");
-        let printed = self.data.iter().fold(printed, |printed, folder| printed.replace(folder, "{l}"));
+            printed.replace(&*dir, "{d}").replace(&self.bootstrap, "{b}").replace(&self.controller, "{c}");
+        let printed = self.data.iter().fold(printed, |printed, dir| printed.replace(dir, "{l}"));
         let port = |address: &str| format!(" {} ", address.rsplit(':').next().unwrap_or_default());
         let printed =
             printed.replace(&port(&self.bootstrap), " PORT ").replace(&port(&self.controller), " PORT ");
@@ -120,19 +120,20 @@ impl Place {
     }
 }
 
-/// Configurations for `kafka-storage`: a node with its own quorum, and one of several.
-fn write_server_properties(folder: &Path) {
+/// Writes two configurations for `kafka-storage`: one with a dynamic quorum and one with static voters.
+fn write_server_properties(dir: &Path) {
     let common = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
                   controller.listener.names=CONTROLLER\n";
     for (name, voters) in
         [("alone", "bootstrap.servers=localhost:9093"), ("fixed", "voters=1@localhost:9093")]
     {
-        let text = format!("{common}controller.quorum.{voters}\nlog.dirs={}/{name}\n", folder.display());
-        std::fs::write(folder.join(format!("{name}.properties")), text).unwrap();
+        let text = format!("{common}controller.quorum.{voters}\nlog.dirs={}/{name}\n", dir.display());
+        std::fs::write(dir.join(format!("{name}.properties")), text).unwrap();
     }
 }
 
-/// Tables without their producer ids: a Java producer takes one even for no records, unless it is closed first.
+/// Replaces the producer ids in tables. They vary because a Java producer allocates an id even without records, unless it is
+/// closed first.
 fn without_producer_ids(printed: &str) -> String {
     let mut column = None;
     let mut lines = Vec::new();
@@ -150,7 +151,7 @@ fn without_producer_ids(printed: &str) -> String {
     lines.join("\n")
 }
 
-/// A line without ids and times, and lists whose order means nothing in one order.
+/// Replaces the ids and timestamps in a line, and sorts the lists whose order is arbitrary.
 fn neutral(line: &str) -> String {
     let mut words: Vec<String> = Vec::new();
     for word in line.split_inclusive([' ', '\t', ',', '"', '}', '=']) {
@@ -193,8 +194,8 @@ pub(crate) struct Kafka {
 impl Kafka {
     pub(crate) fn start(broker: &TestBroker) -> Self {
         let logs = broker.data();
-        let (process, calls, answers) = launch();
-        Self { place: Place::new(broker, &logs), process, calls, answers }
+        let (process, calls, responses) = launch();
+        Self { place: Place::new(broker, &logs), process, calls, answers: responses }
     }
 }
 
@@ -203,8 +204,8 @@ fn launch() -> (Child, ChildStdin, BufReader<ChildStdout>) {
     command.arg(paths::repository().join("tests/tools/Tools.java"));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut process = command.spawn().unwrap();
-    let (calls, answers) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
-    (process, calls, answers)
+    let (calls, responses) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
+    (process, calls, responses)
 }
 
 impl Drop for Kafka {
@@ -221,27 +222,27 @@ impl Side for Kafka {
         let parts = [call.input.clone(), (*class).to_owned()].into_iter().chain(arguments);
         let line: Vec<String> = parts.map(|part| base64(part.as_bytes())).collect();
         writeln!(self.calls, "{}", line.join(" ")).unwrap();
-        let mut answer = String::new();
-        self.answers.read_line(&mut answer).unwrap();
-        if answer.is_empty() {
-            // The library that reads some tools' options ends the process.
+        let mut response = String::new();
+        self.answers.read_line(&mut response).unwrap();
+        if response.is_empty() {
+            // The option parser of some tools exits the process.
             let code = self.process.wait().unwrap().code().unwrap();
             (self.process, self.calls, self.answers) = launch();
             return self.place.outcome(code, "");
         }
-        let (code, printed) = answer.trim().split_once(' ').unwrap_or((answer.trim(), ""));
+        let (code, printed) = response.trim().split_once(' ').unwrap_or((response.trim(), ""));
         self.place.outcome(code.parse().unwrap(), &String::from_utf8_lossy(&from_base64(printed)))
     }
 }
 
-/// Our tools, a process for each call.
+/// Milena's tools, with one process for each call.
 pub(crate) struct Ours {
     place: Place,
     program: PathBuf,
 }
 
 impl Ours {
-    /// Reads the files of `logs`, where a tool reads files.
+    /// Creates Milena's side. Tools that read log files read them from `logs`.
     pub(crate) fn new(broker: &TestBroker, logs: &Path) -> Self {
         Self { place: Place::new(broker, logs), program: paths::binary("milena") }
     }
@@ -251,14 +252,14 @@ impl Side for Ours {
     fn run(&mut self, call: &Call) -> Outcome {
         let mut command = Command::new(&self.program);
         command.arg(&call.tool).args(call.arguments.iter().map(|argument| self.place.fill(argument)));
-        // Java would refuse to start with these.
+        // A JVM would fail to start with these settings.
         command.env("KAFKA_HEAP_OPTS", "-Xmx0").env("JMX_PORT", "1").env("KAFKA_OPTS", "--nonsense");
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        // A tool that refuses its arguments does not read.
+        // A tool that rejects its arguments does not read its input.
         child.stdin.take().unwrap().write_all(call.input.as_bytes()).ok();
         let output = child.wait_with_output().unwrap();
-        let code = output.status.code().expect("it ends by itself");
+        let code = output.status.code().expect("the tool exits without a signal");
         self.place.outcome(code, &String::from_utf8_lossy(&output.stdout))
     }
 }
@@ -269,8 +270,8 @@ fn base64(bytes: &[u8]) -> String {
     let encode = |chunk: &[u8]| {
         let bits =
             chunk.iter().chain([&0, &0]).take(3).fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte));
-        let letter = |place: usize| char::from(LETTERS[(bits >> (18 - 6 * place)) as usize & 63]);
-        (0..4).map(|place| if place <= chunk.len() { letter(place) } else { '=' }).collect::<String>()
+        let letter = |position: usize| char::from(LETTERS[(bits >> (18 - 6 * position)) as usize & 63]);
+        (0..4).map(|position| if position <= chunk.len() { letter(position) } else { '=' }).collect::<String>()
     };
     bytes.chunks(3).map(encode).collect()
 }

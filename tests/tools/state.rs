@@ -1,4 +1,4 @@
-//! What a cluster holds, as text: topics, their configurations and ends, groups and their offsets, quotas.
+//! Describes the state of a cluster as text: topics with their configurations and offsets, groups with their offsets, and quotas.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use milena_client::admin::{ConfigResource, ConfigSource, OffsetSpec, QuotaMatch}
 use milena_client::{Admin, Options};
 use milena_tests::TestBroker;
 
-/// The state of a broker's cluster.
+/// Returns the state of a broker's cluster as text.
 pub(crate) fn of(broker: &TestBroker) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(describe(&Admin::new([broker.bootstrap()], Options::default())))
@@ -15,7 +15,7 @@ pub(crate) fn of(broker: &TestBroker) -> String {
 async fn describe(admin: &Admin) -> String {
     let mut text = String::new();
     let topics = admin.list_topics().await.unwrap();
-    // The topic of the offsets is there once a group was asked for.
+    // Skip internal topics, because the offsets topic exists only after the first request for a group.
     let names: Vec<_> =
         topics.keys().filter(|name| !name.starts_with("__")).map(ConfigResource::topic).collect();
     for (resource, entries) in admin.describe_configs(&names).await.unwrap() {
@@ -28,17 +28,17 @@ async fn describe(admin: &Admin) -> String {
         let topic = topic.unwrap();
         topic.partitions.into_iter().map(move |partition| (topic.name.clone(), partition.index))
     });
-    // The topic of the offsets has a record for each commit, however often clients commit.
+    // Skip internal topics, because the size of the offsets topic depends on how often clients commit.
     let partitions: Vec<_> = partitions.filter(|(topic, _)| !topic.starts_with("__")).collect();
     for spec in [OffsetSpec::Earliest, OffsetSpec::Latest] {
-        let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        for ((topic, index), found) in admin.list_offsets(&wanted, false).await.unwrap() {
+        let specs = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        for ((topic, index), found) in admin.list_offsets(&specs, false).await.unwrap() {
             writeln!(text, "{topic}-{index} {spec:?} {}", found.unwrap().offset).unwrap();
         }
     }
     for group in admin.list_groups().await.unwrap() {
         let offsets = admin.group_offsets(&group.id).await.unwrap();
-        // Apache Kafka's console consumer joins a group of its own, which it leaves empty.
+        // Apache Kafka's console consumer creates its own group and leaves it empty.
         if group.id.starts_with("console-consumer-") || group.id.starts_with("perf-consumer-") {
             continue;
         }

@@ -1,4 +1,4 @@
-//! What the steps of produce and fetch work on, and the steps: shared by those that are timed and those that are counted.
+//! The steps of produce and fetch and their input data, shared by the time and the instruction benchmarks.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 pub(crate) const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const BATCH_BYTES: usize = 64 << 10;
-/// Batches of the log that is read.
+/// Number of batches in the log that the read benchmarks use.
 const LOG_BATCHES: i64 = 2_000;
 pub(crate) const RULES: ValidationRules = ValidationRules {
     timestamps: TimestampRule::CreateTime { before_max_ms: i64::MAX, after_max_ms: i64::MAX },
@@ -37,7 +37,7 @@ pub(crate) fn mk_batch(record_bytes: usize, compression: Compression) -> RecordB
     builder.build()
 }
 
-/// A Produce request of one batch, without the size before it.
+/// Returns a Produce request with one batch, without the size prefix.
 pub(crate) fn mk_frame() -> Bytes {
     let records = Some(Records::Bytes(mk_batch(1024, Compression::None).into_bytes()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
@@ -48,12 +48,12 @@ pub(crate) fn mk_frame() -> Bytes {
 }
 
 pub(crate) fn decode(frame: &Bytes) -> ProduceRequest {
-    let frame = frames::parse_request(frame.clone()).expect("a header");
-    frames::decode_request::<ProduceRequest>(black_box(&frame)).expect("a request")
+    let frame = frames::parse_request(frame.clone()).expect("parse the header");
+    frames::decode_request::<ProduceRequest>(black_box(&frame)).expect("decode the request")
 }
 
-pub(crate) fn mk_log(folder: &Path) -> Log {
-    Log::open(Arc::new(FsDisk), folder, LogConfig::default(), Opening::default()).expect("open a log")
+pub(crate) fn mk_log(dir: &Path) -> Log {
+    Log::open(Arc::new(FsDisk), dir, LogConfig::default(), Opening::default()).expect("open a log")
 }
 
 pub(crate) fn append(log: &Log, batch: &RecordBatch) {
@@ -61,18 +61,18 @@ pub(crate) fn append(log: &Log, batch: &RecordBatch) {
     log.append(&[placed], NOW).expect("append");
 }
 
-/// A log of [`LOG_BATCHES`] in a folder of its own.
+/// A log with [`LOG_BATCHES`] batches in a temporary directory.
 pub(crate) struct Filled {
     pub(crate) log: Log,
     _folder: TempDir,
 }
 
 pub(crate) fn mk_filled() -> Filled {
-    let folder = tempfile::tempdir().expect("a folder");
-    let log = mk_log(folder.path());
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let log = mk_log(dir.path());
     let batch = mk_batch(1024, Compression::None);
     (0..LOG_BATCHES).for_each(|_| append(&log, &batch));
-    Filled { log, _folder: folder }
+    Filled { log, _folder: dir }
 }
 
 impl Filled {

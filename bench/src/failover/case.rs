@@ -1,8 +1,8 @@
-//! What happens to a node, to which, and what it may cost a client.
+//! The failover cases: the fault, the node that it affects, and the allowed delay for clients.
 
 use crate::report::Goal;
 
-/// What is done to a process.
+/// A fault that is injected into a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// SIGTERM.
@@ -11,32 +11,32 @@ pub(super) enum Fault {
     Kill,
     /// SIGSTOP, and SIGCONT after [`super::ABSENCE`].
     Pause,
-    /// Nothing reaches it nor leaves it, for [`super::ABSENCE`].
+    /// Blocks all network traffic to and from the process for [`super::ABSENCE`].
     Cut,
 }
 
 impl Fault {
-    /// The process is gone, and is started again afterwards.
+    /// Returns true if the fault terminates the process, which must then be restarted.
     pub(super) fn ends_process(self) -> bool {
         matches!(self, Self::Stop | Self::Kill)
     }
 }
 
-/// Which process it is done to.
+/// The process that the fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Victim {
-    /// It leads partitions, and is not the active controller.
+    /// A partition leader that is not the active controller.
     Leader,
-    /// It is the active controller, and leads nothing.
+    /// The active controller, which leads no partition.
     Controller,
-    /// It is both.
+    /// The active controller, which also leads partitions.
     Both,
 }
 
 /// A row of the table.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Case {
-    /// How it is asked for.
+    /// The name that selects this case on the command line.
     pub(super) key: &'static str,
     pub(super) name: &'static str,
     pub(super) fault: Fault,
@@ -45,17 +45,17 @@ pub(super) struct Case {
     pub(super) goals: [Goal; 2],
 }
 
-/// librdkafka waits `retry.backoff.ms` before it asks for new leaders.
+/// librdkafka waits `retry.backoff.ms` before it requests the new leaders.
 const ORDERLY: [Goal; 2] = [Goal::AtMost(50.0), Goal::AtMost(130.0)];
 const KILLED: [Goal; 2] = [Goal::AtMost(1000.0); 2];
 const BOTH_KILLED: [Goal; 2] = [Goal::AtMost(2000.0); 2];
-/// The session decides, as in Kafka; clients wait for their own time-outs besides.
+/// The broker session timeout determines the gap, as in Kafka. Clients also wait for their own timeouts.
 const SILENT: [Goal; 2] = [Goal::AtMostTimesKafka(1.1); 2];
 
-/// Every case, in the order they happen.
+/// All cases, in the order in which they run.
 pub(super) const CASES: [Case; 7] = [
-    case("stop", "orderly stop of a leader", (Fault::Stop, Victim::Leader), ORDERLY),
-    case("stop-both", "orderly stop of leader and active controller", (Fault::Stop, Victim::Both), ORDERLY),
+    case("stop", "clean shutdown of a leader", (Fault::Stop, Victim::Leader), ORDERLY),
+    case("stop-both", "clean shutdown of leader and active controller", (Fault::Stop, Victim::Both), ORDERLY),
     case("kill", "SIGKILL of a leader", (Fault::Kill, Victim::Leader), KILLED),
     case("kill-controller", "SIGKILL of the active controller", (Fault::Kill, Victim::Controller), KILLED),
     case("kill-both", "SIGKILL of leader and active controller", (Fault::Kill, Victim::Both), BOTH_KILLED),

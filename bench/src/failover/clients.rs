@@ -1,4 +1,5 @@
-//! The producers: programs of real clients with their defaults, which write at a steady rate and tell every answer.
+//! Producer programs that use real clients with default settings. They write at a steady rate and print the result of every
+//! record.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -13,19 +14,19 @@ use super::history::History;
 use crate::cluster::{Cluster, wait_for};
 use crate::server::kafka_classes;
 
-/// Each has a topic of its name.
+/// The client families. Each writes to the topic with its name.
 pub(super) const FAMILIES: [&str; 2] = ["java", "librdkafka"];
 /// Partitions of each topic.
 pub(super) const PARTITIONS: usize = 12;
-/// Records a second of each client.
+/// Records per second for each client.
 pub(super) const RATE: u32 = 1000;
 
-/// A running program.
+/// A running producer program.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) family: &'static str,
     child: Child,
-    // It ends when its input does.
+    // The program exits when its stdin closes.
     input: Option<ChildStdin>,
     reader: Option<JoinHandle<()>>,
     history: Arc<Mutex<History>>,
@@ -53,26 +54,26 @@ impl Client {
         Ok(Self { family, child, input, reader, history })
     }
 
-    /// What it told so far.
+    /// Returns the results that the program has printed so far.
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until a record of every partition was acknowledged after `time_us`.
     pub(super) fn await_answers(&mut self, time_us: i64) -> anyhow::Result<()> {
-        wait_for(&format!("answers to {}", self.family), || {
+        wait_for(&format!("acknowledgements for {}", self.family), || {
             let ended = self.child.try_wait().ok().flatten();
             assert!(ended.is_none(), "{} ended with {ended:?}", self.family);
             (self.history().quietest_us() > time_us).then_some(())
         })
     }
 
-    /// Ends it once all it sent is answered.
+    /// Stops the program after it has a response for every record.
     pub(super) fn finish(&mut self) -> anyhow::Result<()> {
         drop(self.input.take());
-        let status = wait_for("the end of a client", || self.child.try_wait().ok().flatten())?;
+        let status = wait_for("the client to exit", || self.child.try_wait().ok().flatten())?;
         ensure!(status.success(), "{} ended with {status}", self.family);
-        self.reader.take().map_or(Ok(()), JoinHandle::join).ok().context("a reader that panicked")
+        self.reader.take().map_or(Ok(()), JoinHandle::join).ok().context("the reader thread panicked")
     }
 }
 
@@ -83,7 +84,7 @@ impl Drop for Client {
     }
 }
 
-/// A program in one file of Java, compiled as it starts.
+/// Returns a command that compiles and runs a single-file Java program.
 fn java(program: PathBuf) -> Command {
     let mut command = Command::new("java");
     command.arg("-Xmx512m").args(kafka_classes()).arg(program);
@@ -94,7 +95,7 @@ fn collect(output: ChildStdout, history: &Mutex<History>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         let is_known = history.lock().unwrap_or_else(PoisonError::into_inner).note(&line);
         if !is_known {
-            eprintln!("a client says: {line}");
+            eprintln!("client output: {line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a client was answered, and when; times are microseconds since 1970.
+//! The acknowledgements and errors that a client received. Times are microseconds since 1970.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,21 +10,21 @@ struct Answer {
     time_us: i64,
 }
 
-/// Everything that a client told.
+/// All results that a client reported.
 #[derive(Debug)]
 pub(super) struct History {
-    /// Of each partition, in the order they came.
+    /// The acknowledgements of each partition, in order of arrival.
     acknowledged: Vec<Vec<Answer>>,
-    /// What was given up: when, and why.
+    /// The time and reason of each failed record.
     errors: Vec<(i64, String)>,
 }
 
-/// What a client had to bear in a time.
+/// The effect of a fault on a client during a time range.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Trouble {
-    /// The longest time without an acknowledgement of a partition, in ms: the partition that had the longest.
+    /// The longest time without an acknowledgement in any partition, in ms.
     pub(super) gap_ms: f64,
-    /// Records that were given up.
+    /// Number of failed records.
     pub(super) errors: usize,
     /// Acknowledged records that cannot be read.
     pub(super) lost: usize,
@@ -37,7 +37,7 @@ impl History {
         Self { acknowledged: vec![Vec::new(); partitions], errors: Vec::new() }
     }
 
-    /// Takes a line of a program; false if it is none.
+    /// Records one output line of a producer. Returns false if the line is not a valid result.
     pub(super) fn note(&mut self, line: &str) -> bool {
         self.parse(line).is_some()
     }
@@ -56,29 +56,29 @@ impl History {
         Some(())
     }
 
-    /// The time of the last acknowledgement of the partition that has waited longest for one.
+    /// Returns the time of the last acknowledgement in the partition that has waited longest.
     pub(super) fn quietest_us(&self) -> i64 {
-        let last = |answers: &Vec<Answer>| answers.last().map_or(0, |answer| answer.time_us);
+        let last = |acks: &Vec<Answer>| acks.last().map_or(0, |ack| ack.time_us);
         self.acknowledged.iter().map(last).min().unwrap_or_default()
     }
 
-    /// How many records were acknowledged.
+    /// Returns the number of acknowledged records.
     pub(super) fn count(&self) -> usize {
         self.acknowledged.iter().map(Vec::len).sum()
     }
 
-    /// The different reasons of errors.
+    /// Returns the distinct error reasons.
     pub(super) fn reasons(&self) -> BTreeSet<&str> {
         self.errors.iter().map(|(_, reason)| reason.as_str()).collect()
     }
 
-    /// What happened in `time`, where `copies` says how often each number was read.
+    /// Returns the impact during `time`. `copies` maps each record number to how often it was read back.
     pub(super) fn trouble(&self, time: &Range<i64>, copies: &BTreeMap<u64, usize>) -> Trouble {
-        let gap_us = self.acknowledged.iter().map(|answers| longest_gap(answers, time)).max().unwrap_or(0);
-        let answers = self.acknowledged.iter().flatten().filter(|answer| time.contains(&answer.time_us));
-        let copies = |answer: &Answer| copies.get(&answer.number).copied().unwrap_or(0);
+        let gap_us = self.acknowledged.iter().map(|acks| longest_gap(acks, time)).max().unwrap_or(0);
+        let acks = self.acknowledged.iter().flatten().filter(|ack| time.contains(&ack.time_us));
+        let copies = |ack: &Answer| copies.get(&ack.number).copied().unwrap_or(0);
         let (mut lost, mut duplicates) = (0, 0);
-        for count in answers.map(copies) {
+        for count in acks.map(copies) {
             lost += usize::from(count == 0);
             duplicates += usize::from(count > 1);
         }
@@ -87,9 +87,9 @@ impl History {
     }
 }
 
-/// The longest time between two answers, of which at least one is in `time`, or the whole of it without any.
-fn longest_gap(answers: &[Answer], time: &Range<i64>) -> i64 {
-    let pairs = answers.windows(2).map(|pair| (pair[0].time_us, pair[1].time_us));
+/// Returns the longest gap between two consecutive acknowledgements that overlaps `time`, or 0 if no gap overlaps it.
+fn longest_gap(acks: &[Answer], time: &Range<i64>) -> i64 {
+    let pairs = acks.windows(2).map(|pair| (pair[0].time_us, pair[1].time_us));
     pairs
         .filter(|(from, to)| *to >= time.start && *from < time.end)
         .map(|(from, to)| to - from)
@@ -120,8 +120,8 @@ mod tests {
     fn acknowledged_records_are_lost_or_doubled_and_errors_counted() {
         let history = history(&["A 1 0 10", "A 2 0 11", "A 3 1 12", "E 4 1 13 timed out", "E 5 1 99 later"]);
         let copies = BTreeMap::from([(2, 2), (3, 1), (4, 1)]);
-        let trouble = history.trouble(&(0..50), &copies);
-        assert_eq!((trouble.lost, trouble.duplicates, trouble.errors), (1, 1, 1));
+        let impact = history.trouble(&(0..50), &copies);
+        assert_eq!((impact.lost, impact.duplicates, impact.errors), (1, 1, 1));
         assert_eq!(history.reasons(), BTreeSet::from(["timed out", "later"]));
     }
 

@@ -1,4 +1,4 @@
-//! Reads everything back: how often each record of a topic is there.
+//! Reads a whole topic back and counts the copies of each record.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use crate::cluster::Cluster;
 const FETCH_VERSION: i16 = 12;
 const BYTES_MAX: i32 = 4 << 20;
 
-/// How often each number was read.
+/// Returns how often each record number occurs in the topic.
 pub(super) fn copies(cluster: &Cluster, topic: &str) -> anyhow::Result<BTreeMap<u64, usize>> {
     let mut copies = BTreeMap::new();
-    for partition in cluster.node(1).partitions(topic).context("a topic")? {
+    for partition in cluster.node(1).partitions(topic).context("the topic is not in Metadata")? {
         let leader = cluster.node(partition.leader_id);
         read(&leader.address, topic, partition.partition_index, &mut copies)?;
     }
@@ -28,36 +28,36 @@ fn read(address: &str, topic: &str, partition: i32, copies: &mut BTreeMap<u64, u
     let mut stream = frame::connect(address)?;
     let mut next = 0;
     loop {
-        let wanted = FetchPartition {
+        let fetch_partition = FetchPartition {
             partition,
             fetch_offset: next,
             partition_max_bytes: BYTES_MAX,
             ..Default::default()
         };
-        let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![wanted], ..Default::default() }];
+        let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() }];
         let request = FetchRequest { max_bytes: BYTES_MAX, topics, ..Default::default() };
-        let answer = frame::exchange(&mut stream, FETCH_VERSION, &request)?;
-        let answered = answer.responses.first().and_then(|topic| topic.partitions.first());
-        let answered = answered.context("an answer for the partition")?;
-        ensure!(answered.error_code == 0, "fetch refused with error {}", answered.error_code);
-        let records = answered.records.clone().map(|records| records.into_bytes()).transpose()?;
+        let response = frame::exchange(&mut stream, FETCH_VERSION, &request)?;
+        let partition_data = response.responses.first().and_then(|topic| topic.partitions.first());
+        let partition_data = partition_data.context("the response has no partition")?;
+        ensure!(partition_data.error_code == 0, "fetch failed with error {}", partition_data.error_code);
+        let records = partition_data.records.clone().map(|records| records.into_bytes()).transpose()?;
         let from = next;
-        // An answer may end in the middle of a batch, which the next one has whole.
+        // A response may end in the middle of a batch. The next response contains that whole batch.
         for batch in batches(records.unwrap_or_default()).map_while(Result::ok) {
             for record in batch.records()? {
-                let value = record?.value.context("a value")?;
-                *copies.entry(number(&value).context("a number")?).or_default() += 1;
+                let value = record?.value.context("the record has no value")?;
+                *copies.entry(number(&value).context("the value has no number")?).or_default() += 1;
             }
             next = batch.header().next_offset().0;
         }
-        if next >= answered.high_watermark {
+        if next >= partition_data.high_watermark {
             return Ok(());
         }
         ensure!(next > from, "partition {partition} cannot be read from offset {from} on");
     }
 }
 
-/// What a value begins with.
+/// Parses the record number at the start of a value.
 fn number(value: &[u8]) -> Option<u64> {
     let digits = value.split(|byte| !byte.is_ascii_digit()).next()?;
     std::str::from_utf8(digits).ok()?.parse().ok()

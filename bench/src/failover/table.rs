@@ -1,4 +1,4 @@
-//! The table of failovers: for each case what each client noticed, of both peers, and what is to be reached.
+//! The failover table: for each case, the goal and the impact on each client with Kafka and with Milena.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use super::history::Trouble;
 use crate::report::{Goal, Line};
 use crate::server::Peer;
 
-/// Of one peer, one case and one client, over all rounds.
+/// Measurements for one peer, case and client over all rounds.
 #[derive(Debug, Default)]
 struct Cell {
     gaps_ms: Vec<f64>,
@@ -20,7 +20,7 @@ struct Cell {
     duplicates: usize,
 }
 
-/// See the file.
+/// Collects the results and formats them as Markdown.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     /// By peer, case and client.
@@ -29,27 +29,27 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Takes what one client noticed of all `happenings`.
+    /// Adds the impact of each case run on one client.
     pub(super) fn add(
         &mut self,
         peer: Peer,
         family: &'static str,
-        happenings: &[Happening],
-        troubles: &[Trouble],
+        case_runs: &[Happening],
+        impacts: &[Trouble],
     ) {
-        for (happening, trouble) in happenings.iter().zip(troubles) {
-            let cell = self.cells.entry((peer.name(), happening.case, family)).or_default();
-            cell.gaps_ms.push(trouble.gap_ms);
-            cell.replaced_ms.push(happening.replaced_ms);
-            cell.errors += trouble.errors;
-            cell.lost += trouble.lost;
-            cell.duplicates += trouble.duplicates;
+        for (case_run, impact) in case_runs.iter().zip(impacts) {
+            let cell = self.cells.entry((peer.name(), case_run.case, family)).or_default();
+            cell.gaps_ms.push(impact.gap_ms);
+            cell.replaced_ms.push(case_run.replaced_ms);
+            cell.errors += impact.errors;
+            cell.lost += impact.lost;
+            cell.duplicates += impact.duplicates;
         }
     }
 
-    /// Takes what happened to a client in all, also between the cases.
-    pub(super) fn add_whole(&mut self, peer: Peer, family: &str, acknowledged: usize, trouble: Trouble) {
-        let Trouble { errors, lost, duplicates, .. } = trouble;
+    /// Adds a client's totals, which include the time between the cases.
+    pub(super) fn add_whole(&mut self, peer: Peer, family: &str, acknowledged: usize, impact: Trouble) {
+        let Trouble { errors, lost, duplicates, .. } = impact;
         let _ = writeln!(
             self.whole,
             "{}, {family}: {acknowledged} records acknowledged, {errors} errors, {lost} lost, {duplicates} duplicates.",
@@ -57,7 +57,7 @@ impl Table {
         );
     }
 
-    /// The whole in Markdown.
+    /// Returns the table and the totals as Markdown.
     pub(super) fn markdown(&self) -> String {
         let mut table = "| case | noticed by | Kafka: median (worst), ms | Milena | / Kafka | to reach, ms | holds | errors, lost, \
                          duplicates: Kafka | Milena |\n|---|---|---|---|---|---|---|---|---|\n"
@@ -80,7 +80,7 @@ impl Table {
         self.cells.get(&(peer.name(), case, family))
     }
 
-    /// Columns of times; the medians are held against the goal.
+    /// Formats the time columns and compares the medians with the goal.
     fn line(
         &self,
         case: usize,
@@ -93,13 +93,13 @@ impl Table {
         let median = |times: &Option<Times>| times.as_ref().map(|times| times.median);
         let line =
             Line { what: String::new(), kafka: median(&kafka), milena: median(&milena), floor: None, goal };
-        let told = |times: Option<Times>| {
+        let format_cell = |times: Option<Times>| {
             times.map_or(String::new(), |Times { median, worst }| format!("{median:.0} ({worst:.0})"))
         };
         format!(
             "| {} | {} | {} | {} | {} |",
-            told(kafka),
-            told(milena),
+            format_cell(kafka),
+            format_cell(milena),
             line.ratio(line.kafka),
             line.goal(),
             line.verdict()
@@ -107,8 +107,8 @@ impl Table {
     }
 
     fn counts(&self, peer: Peer, case: usize, family: &'static str) -> String {
-        let told = |cell: &Cell| format!("{}, {}, {}", cell.errors, cell.lost, cell.duplicates);
-        self.cell(peer, case, family).map_or(String::new(), told)
+        let format_cell = |cell: &Cell| format!("{}, {}, {}", cell.errors, cell.lost, cell.duplicates);
+        self.cell(peer, case, family).map_or(String::new(), format_cell)
     }
 }
 
@@ -122,7 +122,7 @@ struct Times {
 impl Times {
     fn of(mut times: Vec<f64>) -> Option<Self> {
         times.sort_by(f64::total_cmp);
-        // Of two the worse.
+        // With an even count, use the higher of the two middle values.
         Some(Self { median: *times.get(times.len() / 2)?, worst: *times.last()? })
     }
 }

@@ -14,9 +14,9 @@ const PARTITION_BYTES_MAX: i32 = 1 << 20;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Fetch {
     pub(crate) partitions: usize,
-    /// Bytes that each partition is read for, at least.
+    /// Minimum number of bytes to read from each partition.
     pub(crate) partition_bytes: u64,
-    /// The server is a broker, whose answers say where to go on.
+    /// True if the server is a broker, so the next offset can be read from each response.
     pub(crate) checked: bool,
 }
 
@@ -32,11 +32,11 @@ impl Fetch {
             let frame = FetchFrame::new(topic, partition, PARTITION_BYTES_MAX)?;
             connections.spawn(connection(*self, target.connect().await?, frame));
         }
-        let mut done = Done::default();
+        let mut totals = Done::default();
         while let Some(ended) = connections.join_next().await {
-            done += ended??;
+            totals += ended??;
         }
-        Ok(done)
+        Ok(totals)
     }
 }
 
@@ -45,21 +45,21 @@ async fn connection(
     (reader, mut writer): (Reader, Writer),
     mut frame: FetchFrame,
 ) -> anyhow::Result<Done> {
-    let (mut reader, mut answer) = (BufReader::with_capacity(16, reader), Vec::new());
-    let (mut done, mut offset) = (Done::default(), 0);
-    while done.bytes < load.partition_bytes {
+    let (mut reader, mut response) = (BufReader::with_capacity(16, reader), Vec::new());
+    let (mut totals, mut offset) = (Done::default(), 0);
+    while totals.bytes < load.partition_bytes {
         frame.set_offset(offset);
         writer.write_all(&frame.bytes).await?;
         writer.flush().await?;
-        read_frame(&mut reader, &mut answer).await?;
-        let mut bytes = answer.len();
+        read_frame(&mut reader, &mut response).await?;
+        let mut bytes = response.len();
         if load.checked {
-            let (next, records) = frame.read(&answer)?;
+            let (next, records) = frame.read(&response)?;
             bytes = records;
-            // The end of the data: begin again.
+            // At the end of the data, restart from offset 0.
             offset = next.unwrap_or(0);
         }
-        done += Done { requests: 1, records: 0, bytes: bytes as u64 };
+        totals += Done { requests: 1, records: 0, bytes: bytes as u64 };
     }
-    Ok(done)
+    Ok(totals)
 }

@@ -1,9 +1,8 @@
-//! Produce in an open loop: requests leave when they are due, whether or not earlier ones are answered, and latency
-//! counts from when a request was due. A server that stalls is charged for every request that waited (no coordinated
-//! omission).
+//! Open-loop produce load. Each request is sent at its scheduled time, even if earlier requests have no response yet. Latency is
+//! measured from the scheduled time, so a server stall counts for every delayed request (no coordinated omission).
 //!
-//! Threads with blocking sockets: one that sends, and one for each connection that reads. The timer of an event loop
-//! would be coarser than the latencies.
+//! Uses threads with blocking sockets: one sender, and one reader per connection. An event loop timer would be too coarse for
+//! these latencies.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -25,9 +24,9 @@ pub(crate) struct OpenLoop {
     pub(crate) connections: usize,
     pub(crate) requests_per_second: u64,
     pub(crate) duration: Duration,
-    /// Requests that are due earlier are not counted.
+    /// Requests scheduled during this initial period are not counted.
     pub(crate) warm_up: Duration,
-    /// The server is a broker, whose answers say whether it took the records.
+    /// True if the server is a broker, so its responses can be checked for errors.
     pub(crate) checked: bool,
 }
 
@@ -40,7 +39,7 @@ pub(crate) struct Latency {
 }
 
 impl OpenLoop {
-    /// Sends everything to `topic`, whose partition `n` is led by the address `n`, around all of them.
+    /// Sends all requests to `topic`. The leader of partition `n` must be `addresses[n % addresses.len()]`.
     pub(crate) fn run(&self, addresses: &[&str], topic: &str) -> anyhow::Result<Latency> {
         let total = self.requests_per_second * self.duration.as_secs();
         let mut streams = Vec::new();
@@ -69,7 +68,7 @@ impl OpenLoop {
     }
 }
 
-/// When which request is due: request `n` on connection `n % connections`.
+/// The send time of each request. Request `n` uses connection `n % connections`.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
     start: Instant,
@@ -83,7 +82,7 @@ impl Schedule {
     }
 
     fn send(&self, streams: &mut [TcpStream], frames: &mut [ProduceFrame]) -> anyhow::Result<()> {
-        // The kernel's usual slack of 50 us would count as the server's.
+        // The kernel's default timer slack of 50 us would be counted as server latency.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
         for request in 0..self.total {
             let index = (request % self.load.connections as u64) as usize;
@@ -97,18 +96,18 @@ impl Schedule {
         Ok(())
     }
 
-    /// Latencies of one connection, in microseconds.
+    /// Returns the latencies of one connection, in microseconds.
     fn read(&self, connection: u64, mut stream: TcpStream) -> anyhow::Result<Histogram<u64>> {
         let mut latencies = Histogram::new(3)?;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         for request in (connection..self.total).step_by(self.load.connections) {
             let mut size = [0; 4];
             stream.read_exact(&mut size)?;
-            answer.resize(usize::try_from(i32::from_be_bytes(size))?, 0);
-            stream.read_exact(&mut answer)?;
+            response.resize(usize::try_from(i32::from_be_bytes(size))?, 0);
+            stream.read_exact(&mut response)?;
             let latency = self.due(request).elapsed();
             if self.load.checked {
-                ProduceFrame::check(&answer)?;
+                ProduceFrame::check(&response)?;
             }
             if self.due(request) >= self.start + self.load.warm_up {
                 latencies.record(latency.as_micros() as u64)?;

@@ -17,19 +17,19 @@ pub(crate) struct Produce {
     pub(crate) partitions: usize,
     pub(crate) connections: usize,
     pub(crate) in_flight: usize,
-    /// Requests over all connections.
+    /// Total number of requests across all connections.
     pub(crate) requests: u64,
-    /// The server is a broker, whose answers are looked at.
+    /// True if the server is a broker, so its responses can be checked for errors.
     pub(crate) checked: bool,
 }
 
 impl Produce {
-    /// Bytes of the values in a request.
+    /// Returns the total size of the record values in one request.
     pub(crate) fn frame_bytes(&self) -> u64 {
         (self.shape.record_bytes * self.shape.batches) as u64 * self.shape.batch_records
     }
 
-    /// Sends everything to `topic`, whose partition `n` is led by the target `n`, around all of them.
+    /// Sends all requests to `topic`. The leader of partition `n` must be `targets[n % targets.len()]`.
     pub(crate) fn run<'a>(
         &self,
         targets: &[impl Into<Target<'a>> + Copy],
@@ -48,11 +48,11 @@ impl Produce {
             let stream = targets[partition % targets.len()].connect().await?;
             connections.spawn_local(connection(*self, stream, frame, left.clone()));
         }
-        let mut done = Done::default();
+        let mut totals = Done::default();
         while let Some(ended) = connections.join_next().await {
-            done += ended??;
+            totals += ended??;
         }
-        Ok(done)
+        Ok(totals)
     }
 }
 
@@ -62,25 +62,25 @@ async fn connection(
     mut frame: ProduceFrame,
     left: Rc<Cell<u64>>,
 ) -> anyhow::Result<Done> {
-    let (mut reader, mut answer) = (BufReader::new(reader), Vec::new());
-    let (mut sent, mut answered) = (0_u32, 0_u32);
+    let (mut reader, mut response) = (BufReader::new(reader), Vec::new());
+    let (mut sent, mut received) = (0_u32, 0_u32);
     loop {
-        while left.get() > 0 && (sent - answered) < load.in_flight as u32 {
+        while left.get() > 0 && (sent - received) < load.in_flight as u32 {
             left.set(left.get() - 1);
             frame.set_correlation_id(sent);
             writer.write_all(&frame.bytes).await?;
             writer.flush().await?;
             sent += 1;
         }
-        if answered == sent {
+        if received == sent {
             break;
         }
-        read_frame(&mut reader, &mut answer).await?;
-        anyhow::ensure!(answer.starts_with(&answered.to_be_bytes()), "answers out of order");
+        read_frame(&mut reader, &mut response).await?;
+        anyhow::ensure!(response.starts_with(&received.to_be_bytes()), "responses are out of order");
         if load.checked {
-            ProduceFrame::check(&answer)?;
+            ProduceFrame::check(&response)?;
         }
-        answered += 1;
+        received += 1;
     }
     let requests = u64::from(sent);
     Ok(Done { requests, records: requests * frame.records, bytes: requests * frame.payload_bytes })

@@ -1,11 +1,11 @@
-//! Where a load goes: an address, in plain text or by TLS.
+//! The destination of a load: an address, with or without TLS.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// A server, and how to reach it.
+/// A server address and an optional TLS connector.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) address: &'a str,

@@ -1,7 +1,7 @@
-//! Three brokers: what replication costs, and what they cost while nobody uses them.
+//! Three brokers: the cost of replication and the resource usage while idle.
 //!
-//! The last row: the single brokers end before, and the clusters run one after the other. Three idle JVMs would be in the way
-//! of whoever is measured.
+//! This row runs last. It stops the single brokers first and runs one cluster at a time, because three idle JVMs would disturb
+//! the other measurement.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::usage;
 
 const PARTITIONS: usize = 12;
 const REPLICATED: Shape = Shape { acks: -1, ..Shape::ONE_KILOBYTE };
-/// Batches of 64 KiB, 512 MiB in all, and a third of it before.
+/// Batches of 64 KiB, 512 MiB in total. The warm-up sends a third of that.
 const LOAD: Produce = Produce {
     shape: Shape { batch_records: 63, ..REPLICATED },
     partitions: PARTITIONS,
@@ -35,10 +35,10 @@ const LOAD: Produce = Produce {
     requests: 1 << 13,
     checked: true,
 };
-/// What both write into all replicas.
+/// Bytes that the warm-up and the load write to all replicas.
 const TOUCHED: u64 = 2200 << 20;
 const WARM_UP: Produce = Produce { requests: LOAD.requests / 3, ..LOAD };
-/// 5,000 records a second, as ten to a request.
+/// 5,000 records per second, ten per request.
 const OPEN_LOOP: OpenLoop = OpenLoop {
     shape: Shape { batch_records: 10, ..REPLICATED },
     partitions: PARTITIONS,
@@ -54,7 +54,7 @@ const IDLE: Duration = Duration::from_secs(20);
 const MIB: f64 = (1 << 20) as f64;
 const THIRD: f64 = 1.0 / 3.0;
 
-/// Of one peer; of its brokers the one that has the most of it.
+/// The measurements of one peer. Per-broker values are the maximum over its brokers.
 struct Figures {
     started_s: f64,
     idle_mib: f64,
@@ -70,7 +70,7 @@ struct Figures {
 
 pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
     let peers: Vec<Peer> = bench.brokers.drain(..).map(|(peer, _)| peer).collect();
-    // Files that were deleted a moment ago make new ones cost several times as much: the clusters go together.
+    // Creating files is several times slower right after deleting files, so delete all cluster directories at the end.
     let mut ended = Vec::new();
     let mut results = Vec::new();
     for peer in peers {
@@ -80,21 +80,21 @@ pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
     }
     type Of = fn(&Figures) -> f64;
     let rows: [(&str, Of, Goal); 12] = [
-        ("ready from nothing, s", |of| of.started_s, Goal::AtMost(1.0)),
-        ("resident memory of each, idle, MiB", |of| of.idle_mib, Goal::AtMost(25.0)),
-        ("produce 1 KB, acks=all: records/s", |of| of.records_per_second, Goal::AtLeastTimesKafka(3.0)),
-        ("produce 1 KB, acks=all: CPU s of all per GiB", |of| of.cpu_seconds_per_gib, Goal::AtMost(6.0)),
-        ("produce 5k/s of 1 KB, acks=all: p50 ms", |of| of.latency.p50, Goal::AtMostTimesKafka(THIRD)),
-        ("produce 5k/s of 1 KB, acks=all: p99 ms", |of| of.latency.p99, Goal::AtMostTimesKafka(THIRD)),
-        ("produce 5k/s of 1 KB, acks=all: p99.9 ms", |of| of.latency.p999, Goal::AtMostTimesKafka(THIRD)),
-        ("resident memory of each after it, MiB", |of| of.loaded_mib, Goal::AtMost(100.0)),
-        ("1,000 partitions x 3 created by a warm client, s", |of| of.created_s, Goal::AtMost(0.3)),
-        ("the same until every broker names their leaders, s", |of| of.known_s, Goal::None),
-        ("descriptors of each with them", |of| of.descriptors, Goal::AtMost(200.0)),
-        ("processor time of each with them, idle, %", |of| of.idle_percent, Goal::AtMost(1.0)),
+        ("first start until ready, s", |it| it.started_s, Goal::AtMost(1.0)),
+        ("resident memory of each, idle, MiB", |it| it.idle_mib, Goal::AtMost(25.0)),
+        ("produce 1 KB, acks=all: records/s", |it| it.records_per_second, Goal::AtLeastTimesKafka(3.0)),
+        ("produce 1 KB, acks=all: CPU s of all per GiB", |it| it.cpu_seconds_per_gib, Goal::AtMost(6.0)),
+        ("produce 5k/s of 1 KB, acks=all: p50 ms", |it| it.latency.p50, Goal::AtMostTimesKafka(THIRD)),
+        ("produce 5k/s of 1 KB, acks=all: p99 ms", |it| it.latency.p99, Goal::AtMostTimesKafka(THIRD)),
+        ("produce 5k/s of 1 KB, acks=all: p99.9 ms", |it| it.latency.p999, Goal::AtMostTimesKafka(THIRD)),
+        ("resident memory of each after it, MiB", |it| it.loaded_mib, Goal::AtMost(100.0)),
+        ("1,000 partitions x 3 created by a warm client, s", |it| it.created_s, Goal::AtMost(0.3)),
+        ("the same until every broker reports their leaders, s", |it| it.known_s, Goal::None),
+        ("descriptors of each with them", |it| it.descriptors, Goal::AtMost(200.0)),
+        ("processor time of each with them, idle, %", |it| it.idle_percent, Goal::AtMost(1.0)),
     ];
-    for (what, of, goal) in rows {
-        bench.tell(&format!("three brokers: {what}"), &results, None, (of, goal));
+    for (label, it, goal) in rows {
+        bench.tell(&format!("three brokers: {label}"), &results, None, (it, goal));
     }
     Ok(())
 }
@@ -138,8 +138,8 @@ fn create(admin: &mut TcpStream, name: &str, partitions: usize) -> anyhow::Resul
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    let answer = frame::exchange(admin, 7, &request)?;
-    ensure!(answer.topics.iter().all(|topic| topic.error_code == 0), "{name} refused: {answer:?}");
+    let response = frame::exchange(admin, 7, &request)?;
+    ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "{name} was rejected: {response:?}");
     Ok(())
 }
 
@@ -153,14 +153,14 @@ fn await_leaders(cluster: &Cluster, topic: &str, count: usize) -> anyhow::Result
     })
 }
 
-/// A new topic with as many leaders on each broker: partition `n` is led by the address `n`, around all.
+/// Creates a topic with evenly spread leaders and returns the broker addresses. Broker `n % NODES` leads partition `n`.
 fn replicated<'a>(cluster: &'a Cluster, topic: &str) -> anyhow::Result<Vec<&'a str>> {
     cluster.create_topic(topic, PARTITIONS)?;
     cluster.lead(topic, |partition| partition % NODES + 1)?;
     Ok(cluster.nodes.iter().map(|node| node.address.as_str()).collect())
 }
 
-/// Records a second, and what a GiB costs all brokers.
+/// Returns the records per second, and the CPU seconds of all brokers per GiB.
 fn produce(cluster: &Cluster, data: &Path) -> anyhow::Result<(f64, f64)> {
     let addresses = replicated(cluster, "produced")?;
     touch_memory(data, TOUCHED)?;
@@ -194,7 +194,7 @@ fn resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
     })
 }
 
-/// Of all brokers.
+/// Returns the maximum of `figure` over all brokers.
 fn most(cluster: &Cluster, figure: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
     let figures = cluster.nodes.iter().map(|node| figure(node.process()?.id()));
     figures.collect::<anyhow::Result<Vec<_>>>().map(|figures| figures.into_iter().fold(0.0, f64::max))

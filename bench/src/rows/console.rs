@@ -1,5 +1,5 @@
-//! What the console costs: the time and size of its pages in a large cluster, its effect on a producer, and its memory while idle.
-//! Apache Kafka has no console, so the floor is the same broker without a visitor, or without a console.
+//! Measures the console: page latency and size in a large cluster, the effect on a producer, and idle memory. Apache Kafka has no
+//! console, so the floor is the same broker without a console user, or without a console.
 
 use std::sync::Arc;
 use std::thread;
@@ -22,7 +22,7 @@ const TOPICS: usize = 20_000;
 const GROUPS: usize = 2000;
 const LARGE_BYTES: usize = 60_000_000;
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Faster than any person.
+/// Shorter than the interval of a human user.
 const CLICK_INTERVAL: Duration = Duration::from_millis(500);
 const ROUNDS: usize = 3;
 const LOAD: OpenLoop =
@@ -47,7 +47,7 @@ const PAGES: [&str; 17] = [
     "quotas",
 ];
 
-/// The page, its milliseconds and its bytes.
+/// A page request: the page, the latency in milliseconds and the size in bytes.
 type Click = (&'static str, f64, usize);
 
 pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
@@ -56,12 +56,12 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     let (broker, idle, bare) = (start(&address)?, start(&unused)?, start("")?);
     broker.create_topic("load", LOAD.partitions)?;
     tokio::runtime::Runtime::new()?.block_on(fill(&broker.address))?;
-    let is_surveyed = || {
+    let lists_all_groups = || {
         http::ask(&address, "GET /groups", "", b"")
             .ok()
             .filter(|it| it.body.contains(&format!("{GROUPS} in all")))
     };
-    within(PATIENCE, is_surveyed).context("the console does not list all groups")?;
+    within(PATIENCE, lists_all_groups).context("the console does not list all groups")?;
 
     let (mut alone, mut visited, mut clicks) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
@@ -70,9 +70,9 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
             click(&address, PAGES[clicks.len() % PAGES.len()]).map(|it| clicks.push(it))
         })?);
     }
-    let mut tell = |what: &str, milena, floor, goal| {
+    let mut record = |label: &str, milena, floor, goal| {
         bench.report.push(Line {
-            what: format!("console: {what}"),
+            what: format!("console: {label}"),
             kafka: None,
             milena: Some(milena),
             floor,
@@ -81,27 +81,27 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     };
     for page in PAGES {
         let slowest = clicks.iter().filter(|click| click.0 == page).map(|click| click.1).fold(0.0, f64::max);
-        tell(&format!("slowest `/{page}`, ms"), slowest, None, Goal::AtMost(50.0));
+        record(&format!("slowest `/{page}`, ms"), slowest, None, Goal::AtMost(50.0));
     }
-    tell(
-        "p99 of a produce beside a visitor, ms",
+    record(
+        "p99 of a produce while the console is in use, ms",
         median(visited),
         Some(median(alone)),
         Goal::AtMostTimesFloor(1.2),
     );
     let sizes: Vec<_> = clicks.iter().map(|click| click.2 as f64 / 1024.0).collect();
-    tell("largest page, KiB", sizes.iter().copied().fold(0.0, f64::max), None, Goal::None);
-    tell("median page, KiB", median(sizes), None, Goal::None);
+    record("largest page, KiB", sizes.iter().copied().fold(0.0, f64::max), None, Goal::None);
+    record("median page, KiB", median(sizes), None, Goal::None);
     let assets = click(&address, "style.css")?.2 + click(&address, "tail.js")?.2;
-    tell("style sheet and script, KiB", assets as f64 / 1024.0, None, Goal::None);
+    record("style sheet and script, KiB", assets as f64 / 1024.0, None, Goal::None);
     let (with, without) = (idle.memory()?, bare.memory()?);
-    tell(
-        "further anonymous memory of an idle broker, MiB",
+    record(
+        "additional anonymous memory of an idle broker, MiB",
         (with.anonymous - without.anonymous) / MIB,
         None,
         Goal::AtMost(1.0),
     );
-    tell("further file pages of an idle broker, MiB", (with.file - without.file) / MIB, None, Goal::None);
+    record("additional file pages of an idle broker, MiB", (with.file - without.file) / MIB, None, Goal::None);
     Ok(())
 }
 
@@ -113,14 +113,14 @@ async fn fill(address: &str) -> anyhow::Result<()> {
     let mut topics: Vec<_> = (0..TOPICS).map(|number| topic(format!("topic-{number}"))).collect();
     topics.push(NewTopic { configs, ..topic("large".to_owned()) });
     for chunk in topics.chunks(1000) {
-        admin.create_topics(chunk, false).await?.into_values().try_for_each(|made| made.map(drop))?;
+        admin.create_topics(chunk, false).await?.into_values().try_for_each(|result| result.map(drop))?;
     }
     for number in 0..GROUPS {
         let topics = (number..TOPICS).step_by(GROUPS);
         let offsets = topics.map(|topic| ((format!("topic-{topic}"), PartitionIndex(0)), 0)).collect();
         let group = format!("group-{number}");
         patiently(PATIENCE, || async {
-            Ok(admin.alter_group_offsets(&group, &offsets).await?.into_values().try_for_each(|done| done)?)
+            Ok(admin.alter_group_offsets(&group, &offsets).await?.into_values().try_for_each(|result| result)?)
         })
         .await?;
     }
@@ -135,7 +135,7 @@ async fn fill(address: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The p99 of the load in milliseconds, with `meanwhile` called again and again.
+/// Runs the load while calling `meanwhile` repeatedly. Returns the p99 latency in milliseconds.
 fn produce(broker: &Server, mut meanwhile: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     rustix::fs::sync();
     thread::scope(|scope| {
@@ -150,9 +150,9 @@ fn produce(broker: &Server, mut meanwhile: impl FnMut() -> anyhow::Result<()>) -
 
 fn click(address: &str, page: &'static str) -> anyhow::Result<Click> {
     let began = Instant::now();
-    let answer = http::ask(address, &format!("GET /{page}"), "", b"")?;
-    ensure!(answer.status == 200, "{page}: {answer:?}");
-    Ok((page, began.elapsed().as_secs_f64() * 1000.0, answer.body.len()))
+    let response = http::ask(address, &format!("GET /{page}"), "", b"")?;
+    ensure!(response.status == 200, "{page}: {response:?}");
+    Ok((page, began.elapsed().as_secs_f64() * 1000.0, response.body.len()))
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

@@ -1,4 +1,4 @@
-//! What consuming costs, by the native generator and by Kafka's own ConsumerPerformance.
+//! Measures consuming, with the native load generator and with Kafka's ConsumerPerformance.
 
 use super::{Bench, Cost, GIB, measure};
 use crate::frames::Shape;
@@ -10,14 +10,14 @@ use crate::server::Server;
 use crate::tools;
 
 const PARTITIONS: usize = 4;
-/// How often the native reader reads what the topic holds.
+/// How many times the native reader reads the whole topic.
 const PASSES: u64 = 2;
 const MB: f64 = (1 << 20) as f64;
 
-/// What both readers did.
+/// The results of both readers.
 struct Consumed {
     native: (Done, Cost),
-    /// Rate in MB/s as the tool tells it.
+    /// Rate in MB/s as reported by the tool.
     tool: (f64, Cost),
 }
 
@@ -54,8 +54,8 @@ fn consume(
     });
     let [pread, sendfile] = floors;
     let (pread, sendfile) = (pread?, sendfile?);
-    let rate = |(done, cost): &(Done, Cost)| done.bytes as f64 / MB / cost.seconds;
-    let cpu = |(done, cost): &(Done, Cost)| cost.cpu_seconds / (done.bytes as f64 / GIB);
+    let rate = |(totals, cost): &(Done, Cost)| totals.bytes as f64 / MB / cost.seconds;
+    let cpu = |(totals, cost): &(Done, Cost)| cost.cpu_seconds / (totals.bytes as f64 / GIB);
     let native = (|result: &Consumed| rate(&result.native), Goal::AtLeastTimesKafka(1.0));
     bench.tell(&format!("consume {size}: MB/s (floor: sendfile)"), &results, Some(rate(&sendfile)), native);
     let native = (|result: &Consumed| cpu(&result.native), Goal::AtMost(cpu_goal));

@@ -29,10 +29,10 @@ fn run<const N: usize>(
     ]);
     let printed = milena_tests::java::run(program, "")?;
     let numbers: Vec<f64> = printed.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-    numbers.try_into().ok().with_context(|| format!("{N} numbers, not {printed}"))
+    numbers.try_into().ok().with_context(|| format!("expected {N} numbers, got {printed}"))
 }
 
-/// A member starts, then another one dies without a word. Sessions last 12 s.
+/// One member joins, then another member crashes without leaving the group. The session timeout is 12 s.
 pub(super) fn rebalances(bench: &mut Bench) -> anyhow::Result<()> {
     for (members, protocol) in
         [2, 20, 200].into_iter().flat_map(|members| [(members, "classic"), (members, "consumer")])
@@ -54,7 +54,7 @@ pub(super) fn rebalances(bench: &mut Bench) -> anyhow::Result<()> {
             ensure!(response.responses.iter().all(|it| it.error_code == 0), "{response:?}");
             run(server, topic, protocol, [members, partitions])
         })?;
-        let measures = ["s after a start", "s after a death", "longest pause of the others, ms"];
+        let measures = ["s after a start", "s after a crash", "longest pause of the others, ms"];
         bench.tell_all(&format!("{protocol} group of {members}"), measures, &results);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! How long a producer waits with `acks=all`, and how long a record takes from a producer to a consumer.
+//! Measures produce latency with `acks=all`, and end-to-end latency from producer to consumer.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::tools;
 
 const PARTITIONS: usize = 4;
 const THIRD: f64 = 1.0 / 3.0;
-/// 20,000 records of 1 KB a second, as ten to a request.
+/// 20,000 records of 1 KB per second, ten per request.
 pub(super) const OPEN_LOOP: OpenLoop = OpenLoop {
     shape: Shape { batch_records: 10, acks: -1, ..Shape::ONE_KILOBYTE },
     partitions: PARTITIONS,
@@ -21,7 +21,7 @@ pub(super) const OPEN_LOOP: OpenLoop = OpenLoop {
     warm_up: Duration::from_secs(10),
     checked: true,
 };
-/// The first ones meet a cold JVM on both sides.
+/// The first records are slow, because the client and broker JVMs are still cold.
 const END_TO_END_RECORDS: u64 = 20_000;
 
 pub(super) fn open_loop(bench: &mut Bench) -> anyhow::Result<()> {
@@ -39,12 +39,12 @@ pub(super) fn end_to_end(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(bench: &mut Bench, what: &str, results: &[(Peer, Latency)], floor: Option<Latency>) {
+fn tell(bench: &mut Bench, label: &str, results: &[(Peer, Latency)], floor: Option<Latency>) {
     type Quantile = fn(&Latency) -> f64;
     let quantiles: [(&str, Quantile); 3] =
         [("p50", |latency| latency.p50), ("p99", |latency| latency.p99), ("p99.9", |latency| latency.p999)];
     let goal = Goal::AtMostTimesKafka(THIRD);
-    for (name, of) in quantiles {
-        bench.tell(&format!("{what}: {name} ms"), results, floor.as_ref().map(of), (of, goal));
+    for (name, quantile) in quantiles {
+        bench.tell(&format!("{label}: {name} ms"), results, floor.as_ref().map(quantile), (quantile, goal));
     }
 }

@@ -23,7 +23,7 @@ const TOPIC: &str = "crowd";
 const PARTITIONS: usize = 20;
 const OFFSETS: &str = "__consumer_offsets";
 
-/// On brokers of their own, so that their memory is that of the groups.
+/// Uses new brokers, so that earlier rows do not affect the memory measurement.
 pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench.peers().map(|peer| {
         let [memory, of_groups, heartbeat] = costs(&Server::start(peer, &bench.data)?)?;
@@ -33,7 +33,7 @@ pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
     let results: Vec<_> = results.collect::<anyhow::Result<_>>()?;
     let measures = [
         "resident memory, MiB",
-        "of it for the groups",
+        "memory for the groups, MiB",
         "CPU µs per heartbeat",
         "s from a kill of the coordinator to its successor",
         "s more until all groups are loaded",
@@ -74,7 +74,7 @@ fn failover(mut cluster: Cluster) -> anyhow::Result<[f64; 2]> {
     let loaded = killed.elapsed().as_secs_f64();
     beat_all(&successor.address, &mut members)
         .then_some([elected, loaded - elected])
-        .context("members that go on")
+        .context("heartbeats to the new coordinator")
 }
 
 fn create_offsets_topic(address: &str) -> std::io::Result<()> {
@@ -103,7 +103,7 @@ fn are_stable(address: &str) -> bool {
     listed.is_ok_and(|listed| listed.groups.len() == GROUPS)
 }
 
-/// Whether every heartbeat has succeeded.
+/// Sends one heartbeat per member. Returns true if all succeeded.
 fn beat_all(address: &str, members: &mut [Heartbeat]) -> bool {
     let beat_some = |members: &mut [Heartbeat]| {
         let mut stream = frame::connect(address).ok()?;
@@ -114,11 +114,11 @@ fn beat_all(address: &str, members: &mut [Heartbeat]) -> bool {
             .chunks_mut(MEMBERS / CONNECTIONS)
             .map(|some| scope.spawn(move || beat_some(some)))
             .collect();
-        threads.into_iter().all(|thread| thread.join().is_ok_and(|done| done.is_some()))
+        threads.into_iter().all(|thread| thread.join().is_ok_and(|result| result.is_some()))
     })
 }
 
-/// The next heartbeat has only the fields that have changed, as in clients.
+/// Sends a heartbeat and prepares the next one. Like a real client, it then includes only the changed fields.
 fn beat(stream: &mut TcpStream, member: &mut Heartbeat) -> Option<()> {
     let response = frame::exchange(stream, 1, member).ok().filter(|response| response.error_code == 0)?;
     (member.member_epoch, member.rebalance_timeout_ms, member.subscribed_topic_names) =

@@ -7,13 +7,13 @@ use crate::report::Goal;
 use crate::server::{Peer, Server};
 use crate::usage::Memory;
 
-/// Idle time before memory is looked at.
+/// Idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(3);
-/// Starts of Milena, of which the slowest counts; Kafka takes seconds and starts once.
+/// Number of Milena starts. The slowest is reported. Kafka takes seconds to start, so it starts only once.
 const STARTS: usize = 5;
 pub(super) const MIB: f64 = (1 << 20) as f64;
 
-/// From nothing to the first answered Metadata request, formatting left out for Kafka.
+/// Measures the time from process start to the first Metadata response. Kafka's storage formatting is not included.
 pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
     let mut results = Vec::new();
     for peer in Peer::BOTH.into_iter().filter(|peer| bench.brokers.iter().any(|(other, _)| other == peer)) {
@@ -24,25 +24,25 @@ pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
         }
         results.push((peer, slowest));
     }
-    bench.tell("start to the first answer, s", &results, None, (Duration::as_secs_f64, Goal::AtMost(0.1)));
+    bench.tell("start to the first response, s", &results, None, (Duration::as_secs_f64, Goal::AtMost(0.1)));
     Ok(())
 }
 
-/// Before any load, if this is the first row but the start.
+/// Measures memory before any load, provided that only the `start` row ran earlier.
 pub(super) fn idle_memory(bench: &mut Bench) -> anyhow::Result<()> {
     std::thread::sleep(IDLE);
     tell(bench, "resident memory idle, MiB", 25.0)
 }
 
-/// After the rows before.
+/// Measures memory after the load of the earlier rows.
 pub(super) fn loaded_memory(bench: &mut Bench) -> anyhow::Result<()> {
     tell(bench, "resident memory after the loads, MiB", 100.0)
 }
 
-fn tell(bench: &mut Bench, what: &str, limit: f64) -> anyhow::Result<()> {
+fn tell(bench: &mut Bench, label: &str, limit: f64) -> anyhow::Result<()> {
     let memory = |(peer, broker): &(Peer, Server)| anyhow::Ok((*peer, broker.memory()?));
     let results = bench.brokers.iter().map(memory).collect::<anyhow::Result<Vec<_>>>()?;
     let total = |memory: &Memory| (memory.anonymous + memory.file) / MIB;
-    bench.tell(what, &results, None, (total, Goal::AtMost(limit)));
+    bench.tell(label, &results, None, (total, Goal::AtMost(limit)));
     Ok(())
 }

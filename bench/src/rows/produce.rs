@@ -1,4 +1,4 @@
-//! What producing costs, by the native generator and by Kafka's own ProducerPerformance.
+//! Measures producing, with the native load generator and with Kafka's ProducerPerformance.
 
 use milena_protocol::records::Compression;
 
@@ -10,9 +10,9 @@ use crate::report::Goal;
 use crate::server::Server;
 use crate::tools;
 
-/// Part of the work that is done before, so that a JVM has compiled what it runs.
+/// The warm-up sends the number of requests divided by this value, so that a JVM has compiled its hot code.
 const WARM_UP_PART: u64 = 3;
-/// What most rows share; each row names its shape and its requests.
+/// Base settings for most rows. Each row sets its shape and number of requests.
 const LOAD: Produce = Produce {
     shape: Shape::ONE_KILOBYTE,
     partitions: 4,
@@ -22,7 +22,7 @@ const LOAD: Produce = Produce {
     checked: true,
 };
 
-/// What processor time is divided by.
+/// The unit of work by which CPU time is divided.
 #[derive(Debug, Clone, Copy)]
 enum Per {
     Gib,
@@ -39,16 +39,16 @@ impl Per {
         }
     }
 
-    fn units(self, done: &Done, load: &Produce) -> f64 {
+    fn units(self, totals: &Done, load: &Produce) -> f64 {
         match self {
-            Self::Gib => done.bytes as f64 / GIB,
-            Self::MillionRecords => done.records as f64 / 1e6,
-            Self::MillionBatches => (done.requests * load.shape.batches as u64) as f64 / 1e6,
+            Self::Gib => totals.bytes as f64 / GIB,
+            Self::MillionRecords => totals.records as f64 / 1e6,
+            Self::MillionBatches => (totals.requests * load.shape.batches as u64) as f64 / 1e6,
         }
     }
 }
 
-/// A native row.
+/// A row that uses the native load generator.
 struct Native {
     name: &'static str,
     load: Produce,
@@ -101,11 +101,11 @@ fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
     let results = bench.each(row.load.partitions, |broker, topic| run(broker, topic, row.load))?;
     let floor = Server::floor("produce", &bench.data)?;
     let floor = run(&floor, "floor", Produce { checked: false, ..row.load })?;
-    let rate = |(done, cost): &(Done, Cost)| done.records as f64 / cost.seconds;
-    let cpu = |(done, cost): &(Done, Cost)| cost.cpu_seconds / row.per.units(done, &row.load);
+    let rate = |(totals, cost): &(Done, Cost)| totals.records as f64 / cost.seconds;
+    let cpu = |(totals, cost): &(Done, Cost)| cost.cpu_seconds / row.per.units(totals, &row.load);
     bench.tell(&format!("{}: records/s", row.name), &results, Some(rate(&floor)), (rate, row.rate));
-    let what = format!("{}: CPU s per {}", row.name, row.per.name());
-    bench.tell(&what, &results, Some(cpu(&floor)), (cpu, row.cpu));
+    let label = format!("{}: CPU s per {}", row.name, row.per.name());
+    bench.tell(&label, &results, Some(cpu(&floor)), (cpu, row.cpu));
     Ok(())
 }
 
@@ -127,7 +127,7 @@ pub(super) fn perf_hundred_kilobytes(bench: &mut Bench) -> anyhow::Result<()> {
     perf(bench, "100 KB", 12_000, 100_000)
 }
 
-/// ProducerPerformance, in batches of 64 KiB, `acks=1`.
+/// Runs ProducerPerformance with batches of 64 KiB and `acks=1`.
 fn perf(bench: &mut Bench, size: &str, records: u64, record_bytes: usize) -> anyhow::Result<()> {
     let client = ["acks=1", "batch.size=65536"];
     let results = bench.each(1, |broker, topic| {

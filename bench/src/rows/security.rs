@@ -1,5 +1,5 @@
-//! What TLS, logins and rules of access control cost. Each row has brokers of its own, with a listener that asks for the client's
-//! certificate; their own listener is open.
+//! Measures the cost of TLS, SASL authentication and ACLs. Each row starts new brokers with a secured listener that requests a
+//! client certificate. The inter-broker listener is not secured.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -38,7 +38,7 @@ const LOAD: Produce = Produce {
     requests: 16_000,
     checked: true,
 };
-/// One record of 100 B a request: what a request costs by itself.
+/// One record of 100 B per request, to measure the per-request overhead.
 const SMALL: Produce =
     Produce { shape: Shape { record_bytes: 100, ..Shape::ONE_KILOBYTE }, requests: 100_000, ..LOAD };
 const SMALL_RUNS: usize = 6;
@@ -51,18 +51,18 @@ const PASSWORD: &str = "secret";
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
     super.users=User:ANONYMOUS\n";
 
-/// A broker with a secured listener beside its open one.
+/// A broker with a secured listener in addition to its plaintext listener.
 struct Secured {
     server: Server,
     address: String,
 }
 
 impl Secured {
-    /// `protocol` is that of the listener.
+    /// Starts the broker. `protocol` is the security protocol of the secured listener.
     fn start(
         peer: Peer,
         data: &Path,
-        (authority, node): (&Authority, &Issued),
+        (ca, node): (&Authority, &Issued),
         protocol: &str,
     ) -> anyhow::Result<Self> {
         let address = format!("localhost:{}", free_port()?);
@@ -85,7 +85,7 @@ impl Secured {
                  ssl.keystore.certificate.chain={}\nssl.keystore.key={}\nssl.truststore.certificates={}\n{AUTHORIZER}",
                 one_line(&node.certificate),
                 one_line(&node.key),
-                one_line(&authority.certificate)
+                one_line(&ca.certificate)
             )
             .ok();
             text
@@ -94,7 +94,7 @@ impl Secured {
     }
 }
 
-/// Keys of the broker and of the client, whom the authority signed.
+/// A CA, and the broker and client certificates that it signed.
 struct Keys {
     authority: Authority,
     node: Issued,
@@ -103,29 +103,29 @@ struct Keys {
 
 impl Keys {
     fn new() -> anyhow::Result<Self> {
-        let authority = Authority::new("bench")?;
-        let node = authority.issue("broker", &["localhost"])?;
-        let client = authority.issue("client", &[])?;
+        let ca = Authority::new("bench")?;
+        let node = ca.issue("broker", &["localhost"])?;
+        let client = ca.issue("client", &[])?;
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(authority.certificate.as_bytes())?)?;
+        roots.add(CertificateDer::from_pem_slice(ca.certificate.as_bytes())?)?;
         let chain = vec![CertificateDer::from_pem_slice(client.certificate.as_bytes())?];
         let key = PrivateKeyDer::from_pem_slice(client.key.as_bytes())?;
         let config =
             ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
-        Ok(Self { authority, node, tls: TlsConnector::from(Arc::new(config)) })
+        Ok(Self { authority: ca, node, tls: TlsConnector::from(Arc::new(config)) })
     }
 
-    /// Gives the client its rule, and waits until that is in force.
+    /// Creates the client's ACL and waits until it takes effect.
     fn admitted<'a>(&'a self, broker: &'a Secured) -> anyhow::Result<Target<'a>> {
         add_rules(broker, 0)?;
         let target = Target { address: &broker.address, tls: Some(&self.tls) };
         let probe = Produce { requests: 100, ..LOAD };
         within(Duration::from_secs(30), || probe.run(&[target], "secured").ok())
-            .context("the client is refused")?;
+            .context("the client is not authorized")?;
         Ok(target)
     }
 
-    /// Does `work` with a broker of each peer in turn.
+    /// Runs `work` against a new broker of each peer in turn.
     fn each<T>(
         &self,
         bench: &Bench,
@@ -142,9 +142,9 @@ impl Keys {
     }
 }
 
-/// Rules for others, and one for the client.
+/// Creates one ACL for the client and `others` ACLs for other users.
 fn add_rules(broker: &Secured, others: usize) -> anyhow::Result<()> {
-    let rule = |principal: String, topic: String| AclCreation {
+    let acl = |principal: String, topic: String| AclCreation {
         resource_type: 2,
         resource_name: topic.into(),
         resource_pattern_type: 3,
@@ -153,18 +153,18 @@ fn add_rules(broker: &Secured, others: usize) -> anyhow::Result<()> {
         operation: 2,
         permission_type: 3,
     };
-    let mut rules = vec![rule("User:CN=client,O=Milena".to_owned(), "secured".to_owned())];
-    rules
-        .extend((0..others).map(|number| rule(format!("User:CN=other-{number}"), format!("topic-{number}"))));
-    for part in rules.chunks(RULES_EACH) {
+    let mut acls = vec![acl("User:CN=client,O=Milena".to_owned(), "secured".to_owned())];
+    acls
+        .extend((0..others).map(|number| acl(format!("User:CN=other-{number}"), format!("topic-{number}"))));
+    for part in acls.chunks(RULES_EACH) {
         let request = CreateAclsRequest { creations: part.to_vec() };
-        let answer = frame::exchange(&mut frame::connect(&broker.server.address)?, 3, &request)?;
-        ensure!(answer.results.iter().all(|result| result.error_code == 0), "a rule was refused");
+        let response = frame::exchange(&mut frame::connect(&broker.server.address)?, 3, &request)?;
+        ensure!(response.results.iter().all(|result| result.error_code == 0), "an ACL was rejected");
     }
     Ok(())
 }
 
-/// Producing and consuming over TLS.
+/// Measures producing and consuming over TLS.
 pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = Keys::new()?;
     let results = keys.each(bench, "SSL", |broker| {
@@ -177,25 +177,25 @@ pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
         let consumed = measure(&broker.server, || fetch.run(target, "secured"))?;
         Ok([produced, consumed])
     })?;
-    for (index, what) in ["produce", "consume"].into_iter().enumerate() {
+    for (index, label) in ["produce", "consume"].into_iter().enumerate() {
         let rate =
             move |both: &[(Done, Cost); 2]| both[index].0.bytes as f64 / GIB * 1024.0 / both[index].1.seconds;
         let cpu =
             move |both: &[(Done, Cost); 2]| both[index].1.cpu_seconds / (both[index].0.bytes as f64 / GIB);
-        let what = format!("{what} 1 KB over TLS");
-        bench.tell(&format!("{what}: MiB/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
-        bench.tell(&format!("{what}: CPU s per GiB"), &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
+        let label = format!("{label} 1 KB over TLS");
+        bench.tell(&format!("{label}: MiB/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+        bench.tell(&format!("{label}: CPU s per GiB"), &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
     }
     Ok(())
 }
 
-/// What a request costs, with the rule that it needs and with many others.
+/// Measures the CPU time per request with only the required ACL, and with many additional ACLs.
 pub(super) fn rules(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = Keys::new()?;
     let results = keys.each(bench, "SSL", |broker| {
         let target = keys.admitted(broker)?;
-        let micros = |(done, cost): (Done, Cost)| cost.cpu_seconds * 1e6 / done.requests as f64;
-        // The difference is smaller than the noise of one run, which only ever adds time.
+        let micros = |(totals, cost): (Done, Cost)| cost.cpu_seconds * 1e6 / totals.requests as f64;
+        // The difference is smaller than the noise of one run. Noise only adds time, so use the minimum.
         let least = || {
             let mut runs =
                 (0..SMALL_RUNS).map(|_| measure(&broker.server, || SMALL.run(&[target], "secured")));
@@ -205,15 +205,15 @@ pub(super) fn rules(bench: &mut Bench) -> anyhow::Result<()> {
         add_rules(broker, RULES)?;
         Ok([few, least()?])
     })?;
-    let what = "produce 100 B a request over TLS: CPU us a request";
-    bench.tell(&format!("{what}, 1 rule"), &results, None, (|both: &[f64; 2]| both[0], Goal::None));
-    bench.tell(&format!("{what}, 10,000 rules"), &results, None, (|both: &[f64; 2]| both[1], Goal::None));
+    let label = "produce 100 B a request over TLS: CPU us a request";
+    bench.tell(&format!("{label}, 1 ACL"), &results, None, (|both: &[f64; 2]| both[0], Goal::None));
+    bench.tell(&format!("{label}, 10,000 ACLs"), &results, None, (|both: &[f64; 2]| both[1], Goal::None));
     let more = |both: &[f64; 2]| (both[1] - both[0]).max(0.0);
-    bench.tell("10,000 rules: further CPU us a request", &results, None, (more, Goal::AtMost(1.0)));
+    bench.tell("10,000 ACLs: additional CPU us a request", &results, None, (more, Goal::AtMost(1.0)));
     Ok(())
 }
 
-/// Logins by SCRAM-SHA-512, each on a new connection.
+/// Measures SCRAM-SHA-512 authentications, each on a new connection.
 pub(super) fn logins(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = Keys::new()?;
     let results = keys.each(bench, "SASL_PLAINTEXT", |broker| {
@@ -226,15 +226,15 @@ pub(super) fn logins(bench: &mut Bench) -> anyhow::Result<()> {
             salted_password: salted.into(),
         };
         let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
-        let answer = frame::exchange(&mut frame::connect(&broker.server.address)?, 0, &request)?;
-        ensure!(answer.results.iter().all(|result| result.error_code == 0), "{answer:?}");
+        let response = frame::exchange(&mut frame::connect(&broker.server.address)?, 0, &request)?;
+        ensure!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
         log_in(&broker.address, LOGINS / 3)?;
         measure(&broker.server, || log_in(&broker.address, LOGINS))
     })?;
     let rate = |((), cost): &((), Cost)| LOGINS as f64 / cost.seconds;
     let cpu = |((), cost): &((), Cost)| cost.cpu_seconds * 1000.0 / LOGINS as f64;
-    bench.tell("logins by SCRAM-SHA-512: logins/s", &results, None, (rate, Goal::AtLeastTimesKafka(1.0)));
-    bench.tell("logins by SCRAM-SHA-512: CPU ms a login", &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
+    bench.tell("SCRAM-SHA-512: authentications/s", &results, None, (rate, Goal::AtLeastTimesKafka(1.0)));
+    bench.tell("SCRAM-SHA-512: CPU ms per authentication", &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
-//! Transactions: many small ones, a few large ones, copies with the offsets of a group, and a coordinator that comes back.
+//! Transactions: many small ones, a few large ones, consume-transform-produce with group offsets, and coordinator recovery.
 //!
-//! franz-go is the client (`tests/clients/go/measure.go`); it costs less than the JVM beside a broker on two cores.
+//! The client is franz-go (`tests/clients/go/measure.go`). It uses less CPU than a JVM, which matters on two shared cores.
 
 use std::process::Command;
 use std::time::Instant;
@@ -14,11 +14,11 @@ use crate::server::Server;
 
 const SECONDS: &str = "8";
 const PARTITIONS: usize = 6;
-/// Transactional ids that a coordinator has to read when it comes back.
+/// Number of transactional ids that the coordinator must load after a restart.
 const IDS: &str = "10000";
 const THIRD: Goal = Goal::AtMostTimesKafka(1.0 / 3.0);
 
-/// What the producers did.
+/// The totals of one run of the producers.
 #[derive(Debug, Clone, Copy)]
 struct Done {
     transactions: f64,
@@ -40,56 +40,56 @@ fn run(server: &Server, topic: &str, mode: &str, [seconds, producers]: [&str; 2]
     let (printed, cost) = measure(server, || milena_tests::java::run(program, ""))?;
     let numbers: Vec<f64> = printed.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [transactions, records, seconds, _, p99_ms] = numbers[..] else {
-        anyhow::bail!("five numbers, not {printed}");
+        anyhow::bail!("expected five numbers, got {printed}");
     };
     Ok(Done { transactions, records, seconds, p99_ms, cost })
 }
 
-/// Producers alone.
+/// Measures transactional producers without consumers.
 pub(super) fn producers(bench: &mut Bench) -> anyhow::Result<()> {
-    for (what, mode, producers) in [
+    for (label, mode, producers) in [
         ("commits every 100 ms, 4 producers", "interval", "4"),
         ("one record a transaction, 16 producers", "single", "16"),
         ("one record a transaction, 1,000 producers", "single", "1000"),
     ] {
         let results =
             bench.each(PARTITIONS, |server, topic| run(server, topic, mode, [SECONDS, producers]))?;
-        let rate = |done: &Done| match mode {
-            "interval" => done.records / done.seconds,
-            _ => done.transactions / done.seconds,
+        let rate = |totals: &Done| match mode {
+            "interval" => totals.records / totals.seconds,
+            _ => totals.transactions / totals.seconds,
         };
         let unit = if mode == "interval" { "records/s" } else { "transactions/s" };
-        bench.tell(&format!("{what}: {unit}"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
-        let cpu = format!("{what}: CPU ms per transaction");
+        bench.tell(&format!("{label}: {unit}"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+        let cpu = format!("{label}: CPU ms per transaction");
         bench.tell(&cpu, &results, None, (Done::cpu_ms_each, THIRD));
     }
     for producers in ["16", "1000"] {
         let results =
             bench.each(PARTITIONS, |server, topic| run(server, topic, "paced", [SECONDS, producers]))?;
-        let what = format!("400 transactions a second of {producers} producers: p99 of a commit, ms");
-        bench.tell(&what, &results, None, (|done: &Done| done.p99_ms, THIRD));
+        let label = format!("400 transactions a second of {producers} producers: p99 of a commit, ms");
+        bench.tell(&label, &results, None, (|totals: &Done| totals.p99_ms, THIRD));
     }
     Ok(())
 }
 
-/// Consume, transform, produce: 500 records a transaction.
+/// Measures consume-transform-produce with 500 records per transaction.
 pub(super) fn copies(bench: &mut Bench) -> anyhow::Result<()> {
-    let what = "copies with offsets, 2 copiers";
+    let label = "copies with offsets, 2 copiers";
     let results = bench.each(PARTITIONS, |server, topic| {
         let copies = format!("{topic}-copies");
         server.create_topic(&copies, PARTITIONS)?;
-        let done = run(server, topic, "copy", [SECONDS, "2"])?;
+        let totals = run(server, topic, "copy", [SECONDS, "2"])?;
         server.delete_topic(&copies)?;
-        Ok(done)
+        Ok(totals)
     })?;
-    let rate = |done: &Done| done.records / done.seconds;
-    bench.tell(&format!("{what}: records/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
-    let cpu = format!("{what}: CPU ms per transaction");
+    let rate = |totals: &Done| totals.records / totals.seconds;
+    bench.tell(&format!("{label}: records/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+    let cpu = format!("{label}: CPU ms per transaction");
     bench.tell(&cpu, &results, None, (Done::cpu_ms_each, THIRD));
     Ok(())
 }
 
-/// From the kill of a broker until it serves all of 10,000 ids again.
+/// Measures the time from killing a broker until it serves all 10,000 transactional ids again.
 pub(super) fn recovery(bench: &mut Bench) -> anyhow::Result<()> {
     let mut results = Vec::new();
     for (peer, server) in std::mem::take(&mut bench.brokers) {
@@ -100,7 +100,7 @@ pub(super) fn recovery(bench: &mut Bench) -> anyhow::Result<()> {
         results.push((peer, killed.elapsed().as_secs_f64()));
         bench.brokers.push((peer, server));
     }
-    let what = "killed with 10,000 transactional ids: s until 200 of all partitions are served";
-    bench.tell(what, &results, None, (|seconds: &f64| *seconds, THIRD));
+    let label = "killed with 10,000 transactional ids: s until 200 of all partitions are served";
+    bench.tell(label, &results, None, (|seconds: &f64| *seconds, THIRD));
     Ok(())
 }

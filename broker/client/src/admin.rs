@@ -1,11 +1,12 @@
-//! What an administrator asks of a cluster: topics, partitions and where they lie, configurations, brokers, the quorum,
-//! groups and their offsets, rules of access control, and the passwords and quotas of users.
+//! The admin client: topics, partitions and their replicas, configurations, brokers, the quorum, groups and their offsets, ACLs,
+//! and the passwords and quotas of users.
 //!
-//! One connection to any bootstrap address serves all calls (brokers forward what only the controller decides), except
-//! for the configuration of a broker, which that broker answers itself. Each call is one request for all its items, and
-//! an answer per item. A call after the connection is gone, or was given up, dials again and begins with the next address:
-//! the last broker may be there and cut off from the others. A call is never repeated, since the broker may have carried it
-//! out.
+//! One connection to any bootstrap address serves all calls, because brokers forward requests to the controller where needed. The
+//! exception is a broker's configuration, which is requested from that broker. Each call sends one request for all its items and
+//! returns one result per item.
+//!
+//! If the connection was closed or dropped, the next call reconnects and starts with the next address, because the previous
+//! broker may be running but isolated from the others. A call is never retried, because the broker may have executed it.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -48,35 +49,35 @@ pub use records::BatchRead;
 pub use topics::{NewTopic, PartitionDescription, TopicDescription};
 pub use user_quotas::Quotas;
 
-/// One answer per item, by its name.
+/// One result per item, keyed by the item's name.
 pub type PerItem<K, V> = BTreeMap<K, Result<V, Refused>>;
 
-/// Controllers write no more than 10,000 records for one request; a change may need several.
+/// Controllers write at most 10,000 records per request, and one change may need several records.
 const CHANGES_PER_REQUEST_MAX: usize = 1000;
-/// How long the brokers may take over a change before they answer `REQUEST_TIMED_OUT`.
+/// Time that brokers may spend on a change before they return `REQUEST_TIMED_OUT`.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A client of one cluster. Cheap to make: it dials with the first call.
+/// An admin client for one cluster. It is cheap to create, because it connects only on the first call.
 #[derive(Debug)]
 pub struct Admin {
     bootstrap: std::sync::Mutex<Vec<String>>,
     options: Options,
-    /// Stands in for the address of every broker; tests reach a cluster's pods this way.
+    /// Replaces the address of every broker. Tests use it to reach a cluster's pods.
     address_override: Option<String>,
     current: Mutex<Current>,
     brokers: Mutex<BTreeMap<NodeId, Connection>>,
 }
 
-/// The connection to any broker.
+/// The connection to an arbitrary broker.
 #[derive(Debug, Default)]
 struct Current {
     connection: Option<Connection>,
-    /// Where among the addresses the next dial begins.
+    /// Index of the bootstrap address that the next connection attempt tries first.
     next: usize,
 }
 
 impl Admin {
-    /// A client that dials the first of `bootstrap` (`host:port`) that answers.
+    /// Creates a client that connects to the first reachable address of `bootstrap` (`host:port`).
     pub fn new(bootstrap: impl IntoIterator<Item = String>, options: Options) -> Self {
         Self {
             bootstrap: std::sync::Mutex::new(bootstrap.into_iter().collect()),
@@ -87,14 +88,14 @@ impl Admin {
         }
     }
 
-    /// Dials `address` wherever the cluster names the address of a broker.
+    /// Connects to `address` instead of the addresses that the brokers advertise.
     #[must_use]
     pub fn with_address_override(mut self, address: Option<String>) -> Self {
         self.address_override = address;
         self
     }
 
-    /// The connection to any broker.
+    /// Returns the shared connection to an arbitrary broker, and connects if necessary.
     pub async fn connection(&self) -> Result<Connection, ClientError> {
         let mut current = self.current.lock().await;
         if let Some(connection) = current.connection.as_ref().filter(|connection| !connection.is_closed()) {
@@ -105,23 +106,23 @@ impl Admin {
         Ok(connection)
     }
 
-    /// Gives up the connection to a broker whose answers are of no use: the next call asks another one.
+    /// Drops the shared connection, so that the next call uses another broker. Call it if the broker's responses are unusable.
     pub async fn move_on(&self) {
         self.current.lock().await.connection = None;
     }
 
-    /// The next dial goes to one of these addresses. A connection that there is stays.
+    /// Replaces the bootstrap addresses for future connections. An existing connection stays open.
     pub fn set_bootstrap(&self, bootstrap: Vec<String>) {
         *self.bootstrap.lock().unwrap_or_else(PoisonError::into_inner) = bootstrap;
     }
 
-    /// Dials one address after the other, beginning with the one at `first`; yields which it was.
+    /// Tries each bootstrap address, starting at index `first`. Returns the connection and the index of its address.
     async fn dial_any(&self, first: usize) -> Result<(usize, Connection), ClientError> {
         let mut failure =
             ClientError::Dial { address: String::new(), reason: "no bootstrap address is known".to_owned() };
         let bootstrap = self.bootstrap.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let places = (0..bootstrap.len()).map(|step| (first + step) % bootstrap.len());
-        for at in places {
+        let indexes = (0..bootstrap.len()).map(|step| (first + step) % bootstrap.len());
+        for at in indexes {
             match Connection::dial(&bootstrap[at], self.options.clone()).await {
                 Ok(connection) => return Ok((at, connection)),
                 Err(error) => failure = error,
@@ -130,7 +131,7 @@ impl Admin {
         Err(failure)
     }
 
-    /// The connection to one broker, at the address that the cluster names.
+    /// Returns the shared connection to broker `node`, at its advertised address.
     pub async fn broker(&self, node: NodeId) -> Result<Connection, ClientError> {
         let mut brokers = self.brokers.lock().await;
         if let Some(connection) = brokers.get(&node).filter(|connection| !connection.is_closed()) {
@@ -145,10 +146,10 @@ impl Admin {
         Ok(connection)
     }
 
-    /// A connection of its own to one broker.
+    /// Opens a new connection to `broker` that is not shared with other calls.
     pub async fn dial(&self, broker: &BrokerDescription) -> Result<Connection, ClientError> {
-        let named = || address(&broker.host, broker.port);
-        let address = self.address_override.clone().unwrap_or_else(named);
+        let advertised = || address(&broker.host, broker.port);
+        let address = self.address_override.clone().unwrap_or_else(advertised);
         Connection::dial(&address, self.options.clone()).await
     }
 
@@ -157,7 +158,7 @@ impl Admin {
         let broker = cluster.brokers.into_iter().find(|broker| broker.id == node);
         broker.map(|broker| address(&broker.host, broker.port)).ok_or_else(|| ClientError::Dial {
             address: format!("broker {node}"),
-            reason: "the cluster does not know it".to_owned(),
+            reason: "the broker is not registered in the cluster".to_owned(),
         })
     }
 }

@@ -1,12 +1,12 @@
 //! One connection to one address.
 //!
-//! Requests are pipelined: any number of tasks send at once, at most [`Options::in_flight_max`] wait for their answers,
-//! and answers come in the order of the requests (Kafka's guarantee per connection). The first thing said is ApiVersions;
-//! each request then goes out at the highest version that both sides know. Anything unexpected ends the connection: an
-//! answer out of order, one larger than [`Options::response_bytes_max`], one that does not come in time.
+//! Requests are pipelined: any number of tasks can send concurrently, at most [`Options::in_flight_max`] requests are in flight,
+//! and responses arrive in request order (Kafka guarantees this per connection). The first request is ApiVersions. Each later
+//! request uses the highest version that both sides support. The connection closes if a response is out of order, is larger than
+//! [`Options::response_bytes_max`], or times out.
 //!
-//! The connection ends when its last handle is dropped. It is never revived: [`Connection::dial`] again, which resolves
-//! the name again.
+//! The connection also closes when its last handle is dropped. It never reconnects by itself: call [`Connection::dial`] again,
+//! which also repeats the DNS lookup.
 
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -28,26 +28,26 @@ mod transport;
 pub use negotiate::Versions;
 use transport::{Call, Reply};
 
-/// The share of a login's lifetime for which a connection is used.
+/// The fraction of a SASL session's lifetime during which the connection is used.
 const LIFETIME_SHARE: f64 = 0.85;
 
-/// Refusals of a login.
+/// Error codes that mean authentication failed.
 const OF_LOGIN: [ErrorCode; 2] = [ErrorCode::SaslAuthenticationFailed, ErrorCode::UnsupportedSaslMechanism];
 
-/// How a connection behaves.
+/// Connection settings.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Names this client in the broker's log and quotas.
+    /// Identifies this client in the broker's log and quotas.
     pub client_id: ByteString,
-    /// Longest wait for name resolution, connect and handshake together.
+    /// Total timeout for name resolution, connecting and the handshake.
     pub connect_timeout: Duration,
-    /// Longest wait for one answer, counted from the call.
+    /// Timeout for one response, measured from the start of the call.
     pub request_timeout: Duration,
-    /// Requests without an answer; further ones wait.
+    /// Maximum number of requests in flight. Further requests wait.
     pub in_flight_max: usize,
-    /// Largest answer that is read.
+    /// Maximum size of a response.
     pub response_bytes_max: usize,
-    /// What the kernel holds of arrived bytes; `None` lets it adapt to the connection.
+    /// Size of the socket's receive buffer. `None` lets the kernel tune it.
     pub receive_buffer_bytes: Option<usize>,
     /// How the connection is secured.
     pub security: Security,
@@ -80,12 +80,12 @@ struct Inner {
     in_flight: Arc<Semaphore>,
     correlation_id: AtomicI32,
     versions: OnceLock<Versions>,
-    /// When the login has to be renewed. Then no further request is sent, and who needs one dials anew.
+    /// When the SASL session must be renewed. After that time no request is sent, and callers must open a new connection.
     expires: OnceLock<Instant>,
     end: Arc<End>,
 }
 
-/// How the connection comes to its end, and why it did.
+/// Signals the connection task to stop, and records the reason.
 #[derive(Debug, Default)]
 struct End {
     wanted: Notify,
@@ -93,30 +93,30 @@ struct End {
 }
 
 impl End {
-    /// Ends the connection; the first reason stays.
+    /// Closes the connection. Only the first reason is recorded.
     fn finish(&self, reason: impl Into<String>) {
         self.reason.set(reason.into()).ok();
         self.wanted.notify_one();
     }
 }
 
-/// What [`Connection::dial`] takes: an IPv6 address is put in brackets.
+/// Formats an address for [`Connection::dial`]. An IPv6 address is put in brackets.
 pub fn address(host: &str, port: impl std::fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 impl Connection {
-    /// Resolves `address` (`host:port`), connects, asks for the broker's versions, and logs in.
+    /// Resolves `address` (`host:port`), connects, requests the broker's API versions, and authenticates.
     pub async fn dial(address: &str, options: Options) -> Result<Self, ClientError> {
         let failed = |reason: String| ClientError::Dial { address: address.to_owned(), reason };
         let connect_timeout = options.connect_timeout;
         timeout(connect_timeout, Self::open(address, options))
             .await
-            .unwrap_or_else(|_| Err(failed(format!("no answer within {} ms", connect_timeout.as_millis()))))
+            .unwrap_or_else(|_| Err(failed(format!("no response within {} ms", connect_timeout.as_millis()))))
             .map_err(|error| match &error {
                 ClientError::Dial { .. } => error,
-                // Another try would end as this one.
-                ClientError::Refused(refused) if OF_LOGIN.contains(&refused.code) => error,
+                // A retry would fail in the same way.
+                ClientError::Refused(rejection) if OF_LOGIN.contains(&rejection.code) => error,
                 _ => failed(error.to_string()),
             })
     }
@@ -148,7 +148,7 @@ impl Connection {
             }),
         };
         let versions = negotiate::negotiate(&connection).await?;
-        // Nobody else has a handle yet, so the cell is empty.
+        // No other handle exists yet, so the cell is empty.
         connection.inner.versions.set(versions).ok();
         if let Some(login) = connection.inner.options.security.login.clone()
             && let Some(lifetime) = login.run(&connection).await?
@@ -158,7 +158,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// `host:port` as it was dialled.
+    /// Returns the `host:port` that was passed to `dial`.
     pub fn address(&self) -> &str {
         &self.inner.address
     }
@@ -172,44 +172,44 @@ impl Connection {
         self.inner.expires.get().is_some_and(|end| *end <= Instant::now())
     }
 
-    /// What the broker said about its APIs and features.
+    /// Returns the API versions and features that the broker reported.
     pub fn versions(&self) -> &Versions {
         self.inner.versions.get_or_init(Versions::default)
     }
 
-    /// How the connection behaves.
+    /// Returns the connection settings.
     pub fn options(&self) -> &Options {
         &self.inner.options
     }
 
-    /// Sends a request at the highest version that both sides know and waits for the answer.
+    /// Sends a request at the highest version that both sides support and waits for the response.
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         self.send_up_to(*R::VERSIONS.end(), request).await
     }
 
-    /// The same with a version that is at most `newest`.
+    /// Like `send`, but uses at most version `newest`.
     pub async fn send_up_to<R: Request>(&self, newest: i16, request: &R) -> Result<R::Response, ClientError> {
         self.send_at(self.version::<R>(newest)?, request).await
     }
 
-    /// The same with another patience than that of the connection.
+    /// Like `send`, but uses the given timeout instead of the connection's request timeout.
     pub async fn send_within<R: Request>(
         &self,
-        patience: Duration,
+        max_wait: Duration,
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let version = self.version::<R>(*R::VERSIONS.end())?;
-        let frame = self.exchange_within(patience, version, request).await?;
+        let frame = self.exchange_within(max_wait, version, request).await?;
         Ok(frames::decode_response::<R>(frame, version)?)
     }
 
-    /// Sends a request at `version` and waits for the answer.
+    /// Sends a request at `version` and waits for the response.
     pub async fn send_at<R: Request>(&self, version: i16, request: &R) -> Result<R::Response, ClientError> {
         let frame = self.exchange(version, request).await?;
         Ok(frames::decode_response::<R>(frame, version)?)
     }
 
-    /// Sends a request that gets no answer, such as one of a producer with `acks=0`.
+    /// Sends a request that has no response, such as Produce with `acks=0`.
     pub async fn tell<R: Request>(&self, newest: i16, request: &R) -> Result<(), ClientError> {
         let version = self.version::<R>(newest)?;
         let frame = self.frame(version, request).1;
@@ -222,42 +222,42 @@ impl Connection {
             .ok_or_else(|| ClientError::Version { address: self.inner.address.clone(), api: R::NAME })
     }
 
-    /// The answer as a frame without its size prefix.
+    /// Sends a request and returns the response frame without its size prefix.
     async fn exchange<R: Request>(&self, version: i16, request: &R) -> Result<Bytes, ClientError> {
         self.exchange_within(self.inner.options.request_timeout, version, request).await
     }
 
     async fn exchange_within<R: Request>(
         &self,
-        patience: Duration,
+        max_wait: Duration,
         version: i16,
         request: &R,
     ) -> Result<Bytes, ClientError> {
-        match timeout(patience, self.call(version, request)).await {
+        match timeout(max_wait, self.call(version, request)).await {
             Ok(Some(frame)) => Ok(frame),
             Ok(None) => Err(self.closed()),
             Err(_) => {
                 self.inner.end.finish("a request timed out");
-                let timeout_ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+                let timeout_ms = u64::try_from(max_wait.as_millis()).unwrap_or(u64::MAX);
                 Err(ClientError::Timeout { address: self.inner.address.clone(), timeout_ms })
             }
         }
     }
 
-    /// None once the connection is gone.
+    /// Queues a request and waits for its response frame. Returns `None` if the connection is closed or has expired.
     async fn call<R: Request>(&self, version: i16, request: &R) -> Option<Bytes> {
         let permit = self.inner.in_flight.clone().acquire_owned().await.ok()?;
         if self.has_expired() {
             return None;
         }
         let (correlation_id, frame) = self.frame(version, request);
-        let (answer, waiting) = oneshot::channel();
-        let reply = Some(Reply { correlation_id, answer, _permit: permit });
+        let (sender, waiting) = oneshot::channel();
+        let reply = Some(Reply { correlation_id, answer: sender, _permit: permit });
         self.inner.calls.send(Call { frame, reply }).await.ok()?;
         waiting.await.ok()
     }
 
-    /// A request and the number by which its answer is known.
+    /// Encodes a request. Returns its correlation id and its frame.
     fn frame<R: Request>(&self, version: i16, request: &R) -> (i32, Vec<Segment>) {
         let correlation_id = self.inner.correlation_id.fetch_add(1, Ordering::Relaxed);
         let client_id = Some(self.inner.options.client_id.clone());
@@ -265,7 +265,7 @@ impl Connection {
     }
 
     fn closed(&self) -> ClientError {
-        let unknown = if self.has_expired() { "its login has to be renewed" } else { "no reason given" };
+        let unknown = if self.has_expired() { "the SASL session has expired" } else { "no reason given" };
         let reason = self.inner.end.reason.get().map_or(unknown, String::as_str).to_owned();
         ClientError::Closed { address: self.inner.address.clone(), reason }
     }

@@ -1,8 +1,8 @@
-//! Reads partitions that it is given, from the offsets that it is given.
+//! A consumer that reads manually assigned partitions from given offsets.
 //!
-//! Each leader is asked for all of its partitions at once, and all leaders at the same time; what one of them returns is
-//! not held up by the others. A partition whose leader is gone is asked for again after a moment. Control records, and with
-//! `read_committed` those of aborted transactions, are passed over.
+//! The consumer sends one fetch per leader, to all leaders concurrently, so a slow leader does not delay the others. If a
+//! partition has no leader, the consumer retries after a short pause. It skips control records, and with `read_committed` also
+//! the records of aborted transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,30 +28,30 @@ pub(crate) mod batches;
 pub mod group;
 pub(crate) mod share;
 
-/// The newest version that names topics instead of their ids.
+/// The newest Fetch version that identifies topics by name instead of by id.
 pub(crate) const VERSION_MAX: i16 = 12;
 
-/// Where to begin where the wanted offset does not exist, or there is none.
+/// Where to start if there is no offset, or the offset is out of range (`auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reset {
-    /// With the oldest record.
+    /// Start at the oldest record.
     Earliest,
-    /// With the next record to come.
+    /// Start at the end of the log.
     Latest,
-    /// Nowhere: that is an error.
+    /// Return an error.
     None,
 }
 
-/// How a consumer behaves; the defaults are those of Kafka's Java client.
+/// Consumer settings. The defaults are those of Kafka's Java client.
 #[derive(Debug, Clone)]
 pub struct ConsumerOptions {
     /// Whether records of open and aborted transactions are left out.
     pub read_committed: bool,
     /// Where to begin without an offset.
     pub reset: Reset,
-    /// Bytes that a leader returns at once, if a record is not larger.
+    /// Maximum bytes per fetch response. A single larger record may exceed it.
     pub fetch_bytes_max: i32,
-    /// Bytes of one partition among them.
+    /// Maximum bytes per partition in a fetch response.
     pub partition_bytes_max: i32,
     /// How long a leader waits for records.
     pub fetch_wait: Duration,
@@ -69,19 +69,19 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// Where to read on.
+/// The position at which reading continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
-    /// With this offset.
+    /// This offset.
     At(Offset),
-    /// With the oldest record.
+    /// The oldest record.
     Start,
-    /// With the next record to come.
+    /// The end of the log.
     End,
 }
 
 impl Position {
-    /// `None` where there is no such position.
+    /// Returns the position for a reset policy, or `None` for `Reset::None`.
     fn of(reset: Reset) -> Option<Self> {
         match reset {
             Reset::Earliest => Some(Self::Start),
@@ -91,7 +91,7 @@ impl Position {
     }
 }
 
-/// A record and where it is from.
+/// A record with its topic and partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerRecord {
     /// Its topic.
@@ -108,28 +108,28 @@ pub struct ConsumerRecord {
     pub record: Record,
 }
 
-/// What a leader was asked, and said.
+/// A completed fetch: the requested offsets and the leader's response.
 struct Fetched {
     leader: NodeId,
     asked: BTreeMap<TopicPartition, Offset>,
     result: Result<FetchResponse, ClientError>,
 }
 
-/// Reads partitions; see the module.
+/// A consumer of manually assigned partitions.
 pub struct Consumer {
     admin: Arc<Admin>,
     topics: Topics,
     options: ConsumerOptions,
     positions: BTreeMap<TopicPartition, Position>,
     fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
-    /// Leaders that have not answered yet.
+    /// Leaders with a fetch in flight.
     asked: BTreeSet<NodeId>,
-    /// Nobody is asked before, after a failure.
+    /// After a failure, no fetch is sent before this time.
     resume_at: Option<Instant>,
 }
 
 impl Consumer {
-    /// A consumer for the cluster of `admin`, with nothing to read yet.
+    /// Creates a consumer for the cluster of `admin`, without assigned partitions.
     pub fn new(admin: Arc<Admin>, options: ConsumerOptions) -> Self {
         Self {
             topics: Topics::new(admin.clone()),
@@ -142,38 +142,38 @@ impl Consumer {
         }
     }
 
-    /// Reads these partitions from now on, and no others.
+    /// Replaces the assigned partitions and their positions.
     pub fn assign(&mut self, positions: BTreeMap<TopicPartition, Position>) {
         self.positions = positions;
     }
 
-    /// The partitions that are read, and where.
+    /// Returns the assigned partitions and their positions.
     pub fn positions(&self) -> &BTreeMap<TopicPartition, Position> {
         &self.positions
     }
 
-    /// Reads a partition on from `offset`, if it is assigned.
+    /// Moves the position of `partition` to `offset`, if the partition is assigned.
     pub fn seek(&mut self, partition: TopicPartition, offset: Offset) {
         if let Some(position) = self.positions.get_mut(&partition) {
             *position = Position::At(offset);
         }
     }
 
-    /// The offset of the next record of each partition, where that is settled.
+    /// Returns the next offset of each partition whose position is resolved to an offset.
     pub fn offsets(&self) -> BTreeMap<TopicPartition, Offset> {
-        let settled = |(partition, position): (&TopicPartition, &Position)| match position {
+        let resolved = |(partition, position): (&TopicPartition, &Position)| match position {
             Position::At(offset) => Some((partition.clone(), *offset)),
             Position::Start | Position::End => None,
         };
-        self.positions.iter().filter_map(settled).collect()
+        self.positions.iter().filter_map(resolved).collect()
     }
 
-    /// The next records, as soon as there are some; none after `patience`.
+    /// Returns the next records as soon as any are available, or an empty list after the timeout.
     ///
     /// # Errors
-    /// What does not pass by itself, such as an offset that is gone where `reset` names no other.
-    pub async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
-        let end = Instant::now() + patience;
+    /// Returns errors that are not retriable, such as an offset that is out of range with `Reset::None`.
+    pub async fn poll(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
+        let end = Instant::now() + max_wait;
         loop {
             if let Err(error) = self.ask().await {
                 self.pass_over(error)?;
@@ -195,7 +195,7 @@ impl Consumer {
         }
     }
 
-    /// Asks every leader that is not asked already for what it leads.
+    /// Sends a fetch to every leader that has none in flight.
     async fn ask(&mut self) -> Result<(), ClientError> {
         if self.resume_at.is_some_and(|at| Instant::now() < at) {
             return Ok(());
@@ -209,42 +209,42 @@ impl Consumer {
                 None => self.rest(&partition.0),
             }
         }
-        for (leader, asked) in by_leader {
+        for (leader, requested) in by_leader {
             if !self.asked.insert(leader) {
                 continue;
             }
-            let (admin, request) = (self.admin.clone(), self.request(&asked));
+            let (admin, request) = (self.admin.clone(), self.request(&requested));
             self.fetches.push(Box::pin(async move {
                 let result = match admin.broker(leader).await {
                     Ok(connection) => connection.send_up_to(VERSION_MAX, &request).await,
                     Err(error) => Err(error),
                 };
-                Fetched { leader, asked, result }
+                Fetched { leader, asked: requested, result }
             }));
         }
         Ok(())
     }
 
-    /// Finds the offsets of what begins at the start or the end.
+    /// Resolves `Position::Start` and `Position::End` to offsets.
     async fn settle(&mut self) -> Result<(), ClientError> {
         let spec = |(partition, position): (&TopicPartition, &Position)| match position {
             Position::At(_) => None,
             Position::Start => Some((partition.clone(), OffsetSpec::Earliest)),
             Position::End => Some((partition.clone(), OffsetSpec::Latest)),
         };
-        let wanted: BTreeMap<_, _> = self.positions.iter().filter_map(spec).collect();
-        if wanted.is_empty() {
+        let specs: BTreeMap<_, _> = self.positions.iter().filter_map(spec).collect();
+        if specs.is_empty() {
             return Ok(());
         }
-        for (partition, found) in self.admin.list_offsets(&wanted, self.options.read_committed).await? {
+        for (partition, found) in self.admin.list_offsets(&specs, self.options.read_committed).await? {
             self.positions.insert(partition, Position::At(found?.offset));
         }
         Ok(())
     }
 
-    fn request(&self, asked: &BTreeMap<TopicPartition, Offset>) -> FetchRequest {
+    fn request(&self, requested: &BTreeMap<TopicPartition, Offset>) -> FetchRequest {
         let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
-        for ((topic, partition), offset) in asked {
+        for ((topic, partition), offset) in requested {
             topics.entry(topic).or_default().push(FetchPartition {
                 partition: partition.0,
                 fetch_offset: offset.0,
@@ -267,7 +267,7 @@ impl Consumer {
         }
     }
 
-    /// The records of an answer. What was sought or given up meanwhile is left out.
+    /// Returns the records of a fetch response. Skips partitions that were unassigned or moved by `seek` during the fetch.
     fn take(&mut self, fetched: Fetched) -> Result<Vec<ConsumerRecord>, ClientError> {
         let response = match fetched.result.and_then(|response| {
             Refused::check(response.error_code, None)?;
@@ -305,8 +305,8 @@ impl Consumer {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => {
                 let message = format!("offset {offset} of {topic}-{} does not exist", partition.1);
-                let refused = Refused { code: ErrorCode::OffsetOutOfRange, message: Some(message) };
-                let position = Position::of(self.options.reset).ok_or(refused)?;
+                let rejection = Refused { code: ErrorCode::OffsetOutOfRange, message: Some(message) };
+                let position = Position::of(self.options.reset).ok_or(rejection)?;
                 self.positions.insert(partition, position);
                 return Ok(Vec::new());
             }
@@ -328,7 +328,7 @@ impl Consumer {
         Ok(records.into_iter().map(record).collect())
     }
 
-    /// Asks for the leaders of `topic` anew, after a moment.
+    /// Invalidates the cached leaders of `topic` and pauses fetching briefly.
     fn rest(&mut self, topic: &str) {
         self.topics.forget(topic);
         self.resume_at = Some(Instant::now() + PAUSE);

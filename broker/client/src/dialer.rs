@@ -1,4 +1,4 @@
-//! Dials the same addresses again and again, and waits longer for an address after each failure in a row (KIP-601).
+//! Opens connections with a connect timeout that grows after each consecutive failure for an address (KIP-601).
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,36 +6,36 @@ use std::time::Duration;
 
 use crate::{ClientError, Connection, Options};
 
-/// Addresses whose failures are remembered; all are forgotten when there would be more.
+/// Maximum number of addresses with a failure count. All counts are cleared when the limit would be exceeded.
 const FAILING_MAX: usize = 1024;
 
-/// A way to dial with one set of [`Options`].
+/// Opens connections with one set of [`Options`].
 #[derive(Debug)]
 pub struct Dialer {
     options: Options,
     connect_timeout_max: Duration,
-    /// Failures in a row, by address.
+    /// Consecutive failures per address.
     failing: Mutex<HashMap<String, u32>>,
 }
 
 impl Dialer {
-    /// The `connect_timeout` of `options` holds for the first dial. It doubles with each failure in a row, up to
-    /// `connect_timeout_max`.
+    /// Creates a dialer. The first attempt uses the `connect_timeout` of `options`. The timeout doubles with each consecutive
+    /// failure, up to `connect_timeout_max`.
     pub fn new(options: Options, connect_timeout_max: Duration) -> Self {
         Self { options, connect_timeout_max, failing: Mutex::default() }
     }
 
-    /// How its connections behave.
+    /// Returns the settings of new connections.
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// [`Connection::dial`].
+    /// Calls [`Connection::dial`] with the current connect timeout for `address`.
     pub async fn dial(&self, address: &str) -> Result<Connection, ClientError> {
         let options = Options { connect_timeout: self.connect_timeout(address), ..self.options.clone() };
-        let dialled = Connection::dial(address, options).await;
+        let result = Connection::dial(address, options).await;
         let mut failing = self.failing();
-        if dialled.is_ok() {
+        if result.is_ok() {
             failing.remove(address);
         } else {
             if failing.len() >= FAILING_MAX && !failing.contains_key(address) {
@@ -44,7 +44,7 @@ impl Dialer {
             let failures = failing.entry(address.to_owned()).or_default();
             *failures = failures.saturating_add(1);
         }
-        dialled
+        result
     }
 
     fn connect_timeout(&self, address: &str) -> Duration {
@@ -64,7 +64,7 @@ mod tests {
 
     use super::*;
 
-    /// Nobody accepts what the kernel connected, so that no versions come.
+    /// The kernel completes the TCP handshake, but the listener never accepts, so no ApiVersions response arrives.
     #[tokio::test]
     async fn each_failure_in_a_row_doubles_the_wait_up_to_its_limit() {
         let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -74,7 +74,7 @@ mod tests {
         let mut waits = Vec::new();
         for _ in 0..4 {
             waits.push(dialer.connect_timeout(&address).as_millis());
-            dialer.dial(&address).await.expect_err("nobody answers");
+            dialer.dial(&address).await.expect_err("the listener does not respond");
         }
         assert_eq!(waits, [2, 4, 8, 9]);
         assert_eq!(dialer.connect_timeout("127.0.0.1:1").as_millis(), 2, "another address");

@@ -1,62 +1,62 @@
-//! What can go wrong between a client and a broker.
+//! The client's error types.
 
 use milena_protocol::{ByteString, DecodeError, ErrorCode};
 
-/// Why a request has no answer. The broker may have carried it out all the same, except after `Dial` and `Version`.
+/// Why a request failed. The broker may still have executed it, except after `Dial` and `Version`.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
-    /// The name did not resolve, nothing listens there, or the handshake failed.
-    #[error("dial {address}: {reason}")]
+    /// Name resolution, the TCP connect or the handshake failed.
+    #[error("cannot connect to {address}: {reason}")]
     Dial {
-        /// `host:port` as it was asked for.
+        /// The `host:port` that the client tried to connect to.
         address: String,
         /// The error of the operating system.
         reason: String,
     },
-    /// The connection ended before the answer came.
+    /// The connection closed before the response arrived.
     #[error("connection to {address} closed: {reason}")]
     Closed {
-        /// `host:port` as it was dialled.
+        /// The broker's `host:port`.
         address: String,
-        /// What ended it.
+        /// Why the connection closed.
         reason: String,
     },
-    /// No answer in time. The connection was closed, since answers come in order.
-    #[error("no answer from {address} within {timeout_ms} ms")]
+    /// The request timed out. The connection was closed, because responses arrive in order.
+    #[error("no response from {address} within {timeout_ms} ms")]
     Timeout {
-        /// `host:port` as it was dialled.
+        /// The broker's `host:port`.
         address: String,
         /// How long the request waited, in milliseconds.
         timeout_ms: u64,
     },
     /// The broker and this client have no version of the API in common.
-    #[error("{address} speaks no version of {api} that this client knows")]
+    #[error("{address} supports no version of {api} that this client supports")]
     Version {
-        /// `host:port` as it was dialled.
+        /// The broker's `host:port`.
         address: String,
         /// The API's name.
         api: &'static str,
     },
-    /// The answer is not what the protocol says.
-    #[error("malformed answer: {0}")]
+    /// The response cannot be decoded.
+    #[error("malformed response: {0}")]
     Decode(#[from] DecodeError),
-    /// The broker refused the request as a whole.
+    /// The broker rejected the whole request.
     #[error(transparent)]
     Refused(#[from] Refused),
 }
 
 impl ClientError {
-    /// Whether the same call may succeed a moment later.
+    /// Returns whether the error is retriable: the same call may succeed a moment later.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Dial { .. } | Self::Closed { .. } | Self::Timeout { .. } => true,
-            Self::Refused(refused) => refused.code.retriable(),
+            Self::Refused(rejection) => rejection.code.retriable(),
             Self::Version { .. } | Self::Decode(_) => false,
         }
     }
 }
 
-/// A refusal by the broker, of a request or of one item in it.
+/// An error code from the broker, for a request or for one item in it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}{}", code.name(), message.as_ref().map(|message| format!(": {message}")).unwrap_or_default())]
 pub struct Refused {
@@ -67,7 +67,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// `Ok` for code 0.
+    /// Returns `Ok` for code 0, and an error for any other code.
     pub fn check(code: i16, message: Option<&ByteString>) -> Result<(), Self> {
         match ErrorCode::from(code) {
             ErrorCode::None => Ok(()),

@@ -1,8 +1,8 @@
-//! Kafka's protocol from the client's side: what brokers say to each other, what the operator asks of a cluster, and what the
-//! command-line tools do.
+//! A Kafka client, used for requests between brokers, by the operator and by the command-line tools.
 //!
-//! [`connection`] speaks to one address and never follows metadata; [`admin`] knows a cluster by its bootstrap
-//! addresses; [`producer`] and [`consumer`] use it to write and read records. The crate dials anew, and resolves the name anew, whenever a connection is gone: addresses of pods change.
+//! [`connection`] talks to one address and never follows metadata. [`admin`] reaches a cluster through its bootstrap addresses.
+//! [`producer`] and [`consumer`] use it to write and read records. Every reconnect resolves the host name again, because pod
+//! addresses change.
 
 pub mod admin;
 pub mod connection;

@@ -1,4 +1,4 @@
-//! Where sockets and tasks come from: tokio, or the simulation.
+//! Selects the implementation of sockets and tasks: tokio or the simulator.
 
 use std::io;
 
@@ -7,7 +7,7 @@ pub(crate) use milena_sim_runtime::{net::TcpStream, task::spawn};
 #[cfg(not(feature = "simulation"))]
 pub(crate) use tokio::{net::TcpStream, spawn};
 
-/// Connects with a receive buffer of so many bytes. The kernel has to know before it offers a window.
+/// Connects with the given receive buffer size. The size must be set before the kernel advertises a TCP window.
 #[cfg(not(feature = "simulation"))]
 pub(crate) async fn connect_with(address: &str, receive_buffer_bytes: usize) -> io::Result<TcpStream> {
     use tokio::net::{TcpSocket, lookup_host};
@@ -25,7 +25,7 @@ pub(crate) async fn connect_with(address: &str, receive_buffer_bytes: usize) -> 
     Err(failure)
 }
 
-/// Connects. Buffers of the simulation have one size.
+/// Connects and ignores the buffer size, because simulated buffers have a fixed size.
 #[cfg(feature = "simulation")]
 pub(crate) async fn connect_with(address: &str, _: usize) -> io::Result<TcpStream> {
     TcpStream::connect(address).await
@@ -39,13 +39,13 @@ mod tests {
     async fn connection_has_the_receive_buffer_that_was_asked_for() {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = socket.local_addr().expect("bound").port();
-        // A name with several addresses is tried until one answers.
-        let stream = super::connect_with(&format!("localhost:{port}"), 30_000).await.expect("it listens");
+        // If a name resolves to several addresses, each is tried until one connects.
+        let stream = super::connect_with(&format!("localhost:{port}"), 30_000).await.expect("the port is open");
         let bytes = socket2::SockRef::from(&stream).recv_buffer_size().expect("a size");
         // Linux doubles it, for its own bookkeeping.
         assert_eq!(bytes, 60_000);
         drop(socket);
-        let refused = super::connect_with(&format!("127.0.0.1:{port}"), 30_000).await;
-        assert_eq!(refused.expect_err("nobody listens").kind(), std::io::ErrorKind::ConnectionRefused);
+        let rejection = super::connect_with(&format!("127.0.0.1:{port}"), 30_000).await;
+        assert_eq!(rejection.expect_err("the port is closed").kind(), std::io::ErrorKind::ConnectionRefused);
     }
 }

@@ -1,9 +1,9 @@
 //! Sends records to topics.
 //!
-//! Records of a partition are collected into batches, and a task sends one batch after the other, so that records stay in
-//! the order of the calls. A batch is sent again until its leader has it or `delivery_timeout` is over. With `acks=all` it
-//! carries a producer id and a sequence, by which the leader recognises a repetition (KIP-98). A batch that the leader finds
-//! too large is sent in two halves.
+//! Records are batched per partition. One task per partition sends one batch at a time, so records keep the order of the calls. A
+//! batch is retried until the leader accepts it or `delivery_timeout` expires. With `acks=all` a batch carries a producer id and
+//! a sequence number, so the leader can detect duplicates (KIP-98). If the leader rejects a batch as too large, the batch is
+//! split in half.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,39 +26,39 @@ mod partitioner;
 pub use partitioner::Partitioner;
 use partitioner::Sticky;
 
-/// Bytes that a record takes in the buffer beside its content.
+/// Bytes that each record is charged in the buffer, in addition to its content.
 const RECORD_OVERHEAD_BYTES: usize = 100;
 
-/// Which replicas have a batch before the leader answers.
+/// Which replicas must have a batch before the leader responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
 pub enum Acks {
-    /// There is no answer.
+    /// The leader sends no response.
     None = 0,
     /// The leader.
     Leader = 1,
-    /// Every replica in sync.
+    /// All in-sync replicas.
     All = -1,
 }
 
-/// How a producer behaves; the defaults are those of Kafka's Java client.
+/// Producer settings. The defaults are those of Kafka's Java client.
 #[derive(Debug, Clone)]
 pub struct ProducerOptions {
     /// Which replicas must have a record.
     pub acks: Acks,
-    /// How long a record waits for others of its batch.
+    /// How long a record waits for more records to fill its batch.
     pub linger: Duration,
     /// Largest batch, before compression. A single record may be larger.
     pub batch_bytes: usize,
     /// Codec of the batches.
     pub compression: Compression,
-    /// Which partition a key belongs to.
+    /// Maps keys to partitions.
     pub partitioner: Partitioner,
     /// Longest wait for the metadata of a topic.
     pub block_timeout: Duration,
-    /// Longest time from the call until the leader has the record.
+    /// Maximum time from `send` until the leader acknowledges the record.
     pub delivery_timeout: Duration,
-    /// Memory of the records that are not delivered; further calls wait.
+    /// Maximum memory for undelivered records. When it is used up, `send` waits.
     pub buffer_bytes: usize,
 }
 
@@ -90,7 +90,7 @@ pub struct ProducerRecord {
     pub value: Option<Bytes>,
     /// Key and value of each header.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// When it happened; without one, the time of the call.
+    /// The record's timestamp. `None` uses the time of the `send` call.
     pub timestamp: Option<Timestamp>,
 }
 
@@ -102,31 +102,31 @@ impl ProducerRecord {
     }
 }
 
-/// Where a record is.
+/// The partition and offset of a delivered record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivered {
     /// Its partition.
     pub partition: PartitionIndex,
-    /// Its offset; `None` where the leader does not say.
+    /// The offset, or `None` if the leader does not report it.
     pub offset: Option<Offset>,
 }
 
-/// The outcome of a record, to come.
+/// A handle to wait for the delivery result of a record.
 #[derive(Debug)]
 pub struct Delivery(oneshot::Receiver<Result<Delivered, ClientError>>);
 
 impl Delivery {
-    /// Waits until the record is delivered, or is given up.
+    /// Waits until the record is delivered or delivery has failed.
     pub async fn outcome(self) -> Result<Delivered, ClientError> {
         let ended = || Refused {
             code: ErrorCode::UnknownServerError,
-            message: Some("the producer ended".to_owned()),
+            message: Some("the producer has stopped".to_owned()),
         };
         self.0.await.unwrap_or_else(|_| Err(ended().into()))
     }
 }
 
-/// A record on its way.
+/// A record that is waiting for delivery.
 struct Queued {
     record: ProducerRecord,
     timestamp: Timestamp,
@@ -136,14 +136,14 @@ struct Queued {
     _room: OwnedSemaphorePermit,
 }
 
-/// Sends records; see the module.
+/// A producer that batches records per partition and retries failed batches.
 #[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
     buffer: Arc<Semaphore>,
     partitions: Mutex<HashMap<(String, PartitionIndex), mpsc::UnboundedSender<Queued>>>,
     sticky: Mutex<Sticky>,
-    /// How many calls wait for everything to be delivered.
+    /// The number of `flush` calls in progress.
     flushes: watch::Sender<usize>,
 }
 
@@ -155,7 +155,7 @@ struct Shared {
 }
 
 impl Producer {
-    /// A producer for the cluster of `admin`.
+    /// Creates a producer for the cluster of `admin`.
     pub fn new(admin: Arc<Admin>, options: ProducerOptions) -> Self {
         let buffer_bytes = options.buffer_bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
         let options = ProducerOptions { buffer_bytes, ..options };
@@ -168,7 +168,7 @@ impl Producer {
         }
     }
 
-    /// Takes a record over, as soon as there is room for it.
+    /// Queues a record for delivery. Waits if the buffer is full.
     ///
     /// # Errors
     /// If the topic or the partition does not exist, or the record is larger than the buffer.
@@ -184,24 +184,24 @@ impl Producer {
             }),
         };
         if usize::try_from(partition.0).ok().is_none_or(|index| index >= leaders.len()) {
-            let message = format!("topic {} has {} partitions, not {partition}", record.topic, leaders.len());
+            let message = format!("topic {} has {} partitions, so partition {partition} does not exist", record.topic, leaders.len());
             return Err(Refused { code: ErrorCode::UnknownTopicOrPartition, message: Some(message) }.into());
         }
         if size_bytes > options.buffer_bytes {
             let message = format!("a record of {size_bytes} bytes is larger than the producer's buffer");
             return Err(Refused { code: ErrorCode::MessageTooLarge, message: Some(message) }.into());
         }
-        let wanted = u32::try_from(size_bytes).unwrap_or(u32::MAX);
-        let room = self.buffer.clone().acquire_many_owned(wanted).await.expect("it is never closed");
+        let permits = u32::try_from(size_bytes).unwrap_or(u32::MAX);
+        let permit = self.buffer.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed");
         let (outcome, delivery) = oneshot::channel();
         let timestamp = record.timestamp.unwrap_or_else(now);
         let key = (record.topic.clone(), partition);
-        let queued = Queued { record, timestamp, since: Instant::now(), size_bytes, outcome, _room: room };
+        let queued = Queued { record, timestamp, since: Instant::now(), size_bytes, outcome, _room: permit };
         self.queue(key, queued);
         Ok(Delivery(delivery))
     }
 
-    /// Waits until every record so far is delivered or given up; none waits for others of its batch.
+    /// Waits until all queued records are delivered or have failed. Batches are sent without waiting for `linger`.
     pub async fn flush(&self) {
         self.flushes.send_modify(|waiting| *waiting += 1);
         let all = u32::try_from(self.shared.options.buffer_bytes).unwrap_or(u32::MAX);
@@ -212,15 +212,15 @@ impl Producer {
     fn queue(&self, key: (String, PartitionIndex), queued: Queued) {
         let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = partitions.entry(key).or_insert_with_key(|(topic, index)| {
-            // What is in the queue has its room in the buffer.
+            // The buffer permits limit the queue, because every queued record holds some.
             let (queue, records) = mpsc::unbounded_channel();
-            let place = (topic.clone(), *index);
+            let topic_partition = (topic.clone(), *index);
             spawn(
-                partition::Sender::new(self.shared.clone(), place, records, self.flushes.subscribe()).run(),
+                partition::Sender::new(self.shared.clone(), topic_partition, records, self.flushes.subscribe()).run(),
             );
             queue
         });
-        // The task ends after the last handle on its queue.
+        // The task runs until the last sender of its queue is dropped.
         queue.send(queued).ok();
     }
 }

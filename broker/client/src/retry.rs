@@ -1,4 +1,4 @@
-//! Repeats a call while its failure may pass: a broker that is not up yet, a leader that is being elected.
+//! Retries a call after retriable errors, such as a broker that is still starting or a leader election.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::ClientError;
 
-/// Pause between two tries.
+/// Pause between two attempts.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Calls until it succeeds, fails for good, or `patience` is over. Only for calls that may be carried out twice.
-pub async fn patiently<T, F>(patience: Duration, mut call: impl FnMut() -> F) -> Result<T, ClientError>
+/// Retries `call` until it succeeds, fails with a non-retriable error, or times out. Use it only for idempotent calls.
+pub async fn patiently<T, F>(timeout: Duration, mut call: impl FnMut() -> F) -> Result<T, ClientError>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + timeout;
     loop {
         match call().await {
             Err(error) if error.may_pass() && Instant::now() + PAUSE < end => sleep(PAUSE).await,

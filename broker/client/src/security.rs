@@ -1,7 +1,7 @@
-//! How a connection is secured: by TLS, and by a login of SASL.
+//! Connection security: TLS and SASL authentication.
 //!
-//! [`TlsSettings`] reads the `ssl.*` keys of Apache Kafka, which are the same for clients and for listeners. [`Tls`] can be
-//! given other settings while it is used: connections that stand keep theirs.
+//! [`TlsSettings`] reads Apache Kafka's `ssl.*` keys, which are the same for clients and listeners. The settings of a [`Tls`] can
+//! be replaced while it is in use. Existing connections keep their old settings.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -33,66 +33,67 @@ pub use settings::{Lookup, TlsSettings};
 pub use stores::{Identity, Purpose, files};
 pub use verify::Trust;
 
-/// Why keys, certificates or a login cannot be used: the key of the configuration, and what is wrong.
+/// Invalid keys, certificates or SASL settings. The message names the config key and the problem.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SecurityError(pub String);
 
-/// Whether two secrets are one, in a time that does not depend on where they differ.
+/// Compares two secrets in constant time.
 pub fn is_same_secret(left: &str, right: &str) -> bool {
     aws_lc_rs::constant_time::verify_slices_are_equal(left.as_bytes(), right.as_bytes()).is_ok()
 }
 
-/// By what a certificate, in DER, is told from others: its SHA-256, in hexadecimal.
+/// Returns the fingerprint of a DER certificate: its SHA-256 hash in hexadecimal.
 pub fn fingerprint(certificate: &[u8]) -> String {
     let digest = digest(&SHA256, certificate);
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// How connections are secured; clones share it.
+/// The TLS and SASL settings of connections. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Security {
-    /// Absent for plain text.
+    /// `None` for plaintext.
     pub tls: Option<Tls>,
-    /// Absent where nobody asks who speaks.
+    /// `None` if SASL is not used.
     pub login: Option<Login>,
 }
 
 impl Security {
-    /// Reads what a client is configured with: `security.protocol`, and the `ssl.*` and `sasl.*` keys that it needs.
+    /// Reads a client's `security.protocol`, and the `ssl.*` and `sasl.*` keys that this protocol needs.
     ///
     /// # Errors
-    /// The key, and what is wrong with it.
+    /// Fails if a key is missing or invalid.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
-        let named = key("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
-        let (has_tls, has_login) = match named.trim().to_uppercase().as_str() {
+        let protocol = key("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
+        let (has_tls, has_sasl) = match protocol.trim().to_uppercase().as_str() {
             "PLAINTEXT" => (false, false),
             "SSL" => (true, false),
             "SASL_PLAINTEXT" => (false, true),
             "SASL_SSL" => (true, true),
-            _ => return Err(SecurityError(format!("security.protocol: {named} is not a security protocol"))),
+            _ => return Err(SecurityError(format!("security.protocol: {protocol} is not a security protocol"))),
         };
         Ok(Self {
             tls: has_tls.then(|| Tls::new(&TlsSettings::read(key)?)).transpose()?,
-            login: has_login.then(|| Login::read(key)).transpose()?,
+            login: has_sasl.then(|| Login::read(key)).transpose()?,
         })
     }
 }
 
-/// TLS of connections that are dialled; clones share it.
+/// The TLS configuration of outgoing connections. Clones share it.
 #[derive(Clone)]
 pub struct Tls(Arc<RwLock<Arc<ClientConfig>>>);
 
 impl Tls {
-    /// TLS as the settings say.
+    /// Builds the TLS configuration from `settings`.
     ///
     /// # Errors
-    /// Where the key does not belong to its certificate, or no cipher suite is left.
+    /// Fails if the key does not match its certificate, or no cipher suite is enabled.
     pub fn new(settings: &TlsSettings) -> Result<Self, SecurityError> {
         Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client()?)))))
     }
 
-    /// TLS toward the process that shows this certificate itself, by whatever address: nobody else is trusted.
+    /// Builds a configuration for connecting to this process itself. It trusts only the process's own certificate, at any
+    /// address.
     ///
     /// # Errors
     /// As [`Tls::new`].
@@ -100,8 +101,8 @@ impl Tls {
         Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_of_itself()?)))))
     }
 
-    /// TLS toward servers that are configured with these settings themselves: their certificate is trusted beside the trust
-    /// store, and shown to them only if `shows_certificate`.
+    /// Builds a configuration for peers that use the same settings. It trusts the configured certificate in addition to the trust
+    /// store, and presents that certificate only if `shows_certificate` is true.
     ///
     /// # Errors
     /// As [`Tls::new`].
@@ -109,19 +110,19 @@ impl Tls {
         Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_of_peers(shows_certificate)?)))))
     }
 
-    /// [`Tls::replace`] for [`Tls::to_itself`].
+    /// Like [`Tls::replace`], for a configuration from [`Tls::to_itself`].
     ///
     /// # Errors
-    /// As [`Tls::new`]; nothing has changed then.
+    /// As [`Tls::new`]. After an error the old configuration stays in use.
     pub fn replace_to_itself(&self, settings: &TlsSettings) -> Result<(), SecurityError> {
         self.put(settings.client_of_itself()?);
         Ok(())
     }
 
-    /// New connections follow `settings` from now on.
+    /// Applies `settings` to all new connections.
     ///
     /// # Errors
-    /// As [`Tls::new`]; nothing has changed then.
+    /// As [`Tls::new`]. After an error the old configuration stays in use.
     pub fn replace(&self, settings: &TlsSettings) -> Result<(), SecurityError> {
         self.put(settings.client()?);
         Ok(())
@@ -131,7 +132,7 @@ impl Tls {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
     }
 
-    /// Shakes hands with the server that was dialled as `address` (`host:port`).
+    /// Performs the TLS handshake with the server at `address` (`host:port`).
     pub(crate) async fn connect<S>(&self, address: &str, stream: S) -> std::io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -147,10 +148,10 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// A host that is no name in DNS fails the check of names, where names are checked.
+/// Returns the TLS server name of `address`. An invalid host gets a placeholder that fails hostname verification, if enabled.
 fn server_name(address: &str) -> ServerName<'static> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let unnamed = || ServerName::try_from("host.invalid").expect("a name in DNS");
+    let unnamed = || ServerName::try_from("host.invalid").expect("a valid DNS name");
     ServerName::try_from(host.to_owned()).unwrap_or_else(|_| unnamed())
 }

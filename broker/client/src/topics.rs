@@ -1,4 +1,4 @@
-//! Which broker leads each partition, as the cluster last said: for producers and consumers.
+//! A cache of partition leaders, for producers and consumers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use crate::{Admin, ClientError};
 
-/// After this time the cluster is asked again: a topic may have more partitions.
+/// Cached metadata is refreshed after this time, because the topic may have new partitions.
 const AGE_MAX: Duration = Duration::from_secs(300);
 
-/// The leader of each partition of a topic, by index; `None` where there is none.
+/// The leader of each partition of a topic, by index. `None` means that the partition has no leader.
 pub(crate) type Leaders = Arc<Vec<Option<NodeId>>>;
 
 #[derive(Debug)]
@@ -26,10 +26,10 @@ impl Topics {
         Self { admin, known: Mutex::default() }
     }
 
-    /// The leaders of `topic`. Brokers that create topics by themselves create it.
+    /// Returns the leaders of `topic`. Creates the topic if the broker has auto-creation enabled.
     pub(crate) async fn leaders(&self, topic: &str) -> Result<Leaders, ClientError> {
-        let known = self.known().get(topic).filter(|(since, _)| since.elapsed() < AGE_MAX).cloned();
-        if let Some((_, leaders)) = known {
+        let cached = self.known().get(topic).filter(|(since, _)| since.elapsed() < AGE_MAX).cloned();
+        if let Some((_, leaders)) = cached {
             return Ok(leaders);
         }
         let leaders = Arc::new(self.admin.leaders(topic).await?);
@@ -37,7 +37,7 @@ impl Topics {
         Ok(leaders)
     }
 
-    /// The leader of one partition, if it has one.
+    /// Returns the leader of one partition, if it has one.
     pub(crate) async fn leader(
         &self,
         topic: &str,
@@ -48,7 +48,7 @@ impl Topics {
         Ok(index.and_then(|index| leaders.get(index).copied()).flatten())
     }
 
-    /// What is known of `topic` has turned out to be old.
+    /// Drops the cached leaders of `topic`, so that the next lookup fetches them again.
     pub(crate) fn forget(&self, topic: &str) {
         self.known().remove(topic);
     }

@@ -1,4 +1,4 @@
-//! Rules of access control (ACLs). They are the only roles that the console has.
+//! The page that lists, adds and deletes ACLs. The console has no roles; ACLs decide all permissions.
 
 use maud::{Markup, html};
 use milena_client::admin::AccessRule;
@@ -13,7 +13,8 @@ use crate::page::{Page, Part, link, table};
 use crate::route::Done;
 use crate::user::Visitor;
 
-/// What a rule can have, the default first. Kafka's tables also have names for filters, with which a deletion would match many rules.
+/// Valid values for an ACL, the default first. Kafka's tables also contain filter values, which are excluded because a deletion
+/// would match many ACLs.
 const RULE_PERMISSIONS: &[&str] = &["Allow", "Deny"];
 const RULE_OPERATIONS: &[&str] = OPERATIONS.split_at(1).1;
 const RULE_KINDS: &[&str] = KINDS.split_at(1).1;
@@ -38,17 +39,17 @@ struct Row {
     host: String,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Rules, Failure> {
-    visitor.require_cluster(Operation::Describe)?;
-    let is_found = visitor.fields.search();
-    let mut found: Vec<_> = visitor
+pub(crate) async fn show(user: Visitor) -> Result<Rules, Failure> {
+    user.require_cluster(Operation::Describe)?;
+    let matches_search = user.fields.search();
+    let mut found: Vec<_> = user
         .image
         .rule_records()
-        .filter(|it| is_found(&it.principal) || is_found(&it.resource_name))
+        .filter(|it| matches_search(&it.principal) || matches_search(&it.resource_name))
         .collect();
     found.sort_by_key(|it| (&it.principal, it.resource_type, &it.resource_name, it.operation));
-    let (part, shown) = Part::of(&visitor.fields, found)?;
-    let rows = shown.into_iter().map(|it| Row {
+    let (part, displayed) = Part::of(&user.fields, found)?;
+    let rows = displayed.into_iter().map(|it| Row {
         principal: it.principal.to_string(),
         permission: named(&PERMISSIONS, it.permission_type),
         operation: named(&OPERATIONS, it.operation),
@@ -57,30 +58,30 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Rules, Failure> {
         name: it.resource_name.to_string(),
         host: it.host.to_string(),
     });
-    Ok(Rules { has_authorizer: visitor.console.view.has_authorizer(), part, rules: rows.collect() })
+    Ok(Rules { has_authorizer: user.console.view.has_authorizer(), part, rules: rows.collect() })
 }
 
-pub(crate) async fn add(visitor: Visitor) -> Result<Done, Failure> {
-    visitor.require_cluster(Operation::Alter)?;
-    let rule = rule(&visitor.fields, Fields::text)?;
-    let see = link("rules", &[("search", &rule.principal)]);
-    all_done(visitor.admin().create_access_rules(&[rule]).await?)?;
+pub(crate) async fn add(user: Visitor) -> Result<Done, Failure> {
+    user.require_cluster(Operation::Alter)?;
+    let acl = rule(&user.fields, Fields::text)?;
+    let see = link("rules", &[("search", &acl.principal)]);
+    all_done(user.admin().create_access_rules(&[acl]).await?)?;
     Ok(Done { see })
 }
 
-pub(crate) async fn delete(visitor: Visitor) -> Result<Done, Failure> {
-    visitor.require_cluster(Operation::Alter)?;
-    all_done(visitor.admin().delete_access_rules(&[rule(&visitor.fields, Fields::exact)?]).await?)?;
+pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+    user.require_cluster(Operation::Alter)?;
+    all_done(user.admin().delete_access_rules(&[rule(&user.fields, Fields::exact)?]).await?)?;
     Ok(Done { see: link("rules", &[]) })
 }
 
-/// `text` reads the names: a typed one loses its blanks, a stored one must keep them.
+/// Builds an ACL from the form fields. `text` reads each name: user input is trimmed, but a stored name must keep its whitespace.
 fn rule<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
     let number = |field, choices, table: &[&str]| {
         let chosen = fields.choice(field, choices)?;
         Ok::<i8, Failure>((1..).zip(table).find(|(_, name)| **name == chosen).map_or(0, |(number, _)| number))
     };
-    // The default would be All.
+    // The field is required because its default would be All.
     fields.required::<String>("operation")?;
     let resource = number("resource", RULE_KINDS, &KINDS)?;
     let [name, host] = ["name", "host"].map(|field| text(fields, field));
@@ -97,7 +98,7 @@ fn rule<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result
 
 impl Page for Rules {
     fn title(&self) -> String {
-        "Access rules".to_owned()
+        "ACLs".to_owned()
     }
 
     fn body(&self, forms: &Forms) -> Markup {
@@ -122,11 +123,11 @@ impl Page for Rules {
         let columns =
             ["Principal", "Permission", "Operation", "Resource", "Pattern", "Name", "Host", "Change"];
         html! {
-            @if !self.has_authorizer { p class="notice" { "Everybody may do everything: authorizer.class.name is not set." } }
+            @if !self.has_authorizer { p class="notice" { "All operations are allowed: authorizer.class.name is not set." } }
             (forms.search("Part of a principal or name", &[]))
-            (table("Rules", &columns, &rows))
+            (table("ACLs", &columns, &rows))
             (self.part.links(forms))
-            @if self.has_authorizer { (forms.post("rules", "Add the rule", &controls)) }
+            @if self.has_authorizer { (forms.post("rules", "Add ACL", &controls)) }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A series as an SVG picture, which needs no script. Its caption has the numbers, for screen readers too.
+//! Renders a time series as SVG, without JavaScript. The caption shows the values as text, so screen readers can read them.
 
 use maud::{Markup, Render, html};
 use serde::Serialize;
@@ -30,21 +30,21 @@ impl Render for Chart {
             return html! { figure { figcaption { (self.title) } p { "No measurement yet." } } };
         };
         let (minutes, highest) = ((end - start).div_ceil(60).max(1), self.points.highest());
-        let place = |(time, value): &(u32, f32)| {
+        let to_coordinates = |(time, value): &(u32, f32)| {
             let share = if highest > 0.0 { value / highest } else { 0.0 };
             format!("{},{:.0} ", WIDTH - (end - time) * WIDTH / (minutes * 60), HEIGHT * (1.0 - share))
         };
-        let shown = |value: f32| match self.unit {
+        let format_value = |value: f32| match self.unit {
             Unit::Number => text::amount(value.into()),
             Unit::Bytes => text::size(value as u64),
         };
         html! {
             figure {
-                figcaption { (self.title) " " strong { (shown(newest)) } }
+                figcaption { (self.title) " " strong { (format_value(newest)) } }
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" aria-hidden="true" {
-                    polyline points=(points.iter().map(place).collect::<String>()) {}
+                    polyline points=(points.iter().map(to_coordinates).collect::<String>()) {}
                 }
-                p { span { "last " (text::counted(minutes as usize, "minute")) } " " span { "highest " (shown(highest)) } }
+                p { span { "last " (text::counted(minutes as usize, "minute")) } " " span { "highest " (format_value(highest)) } }
             }
         }
     }

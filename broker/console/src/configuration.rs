@@ -1,4 +1,5 @@
-//! The configuration of a broker or a topic: each key with its value, default, source and meaning, and a form that changes one.
+//! The configuration page of a broker or topic. Lists each key with its value, default, source and description, and has a form to
+//! change a key.
 
 use maud::{Markup, html};
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
@@ -16,53 +17,53 @@ use crate::user::Visitor;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Configuration {
-    /// `topic` or `broker`, which is also the field that has the name.
+    /// `topic` or `broker`. This is also the request field that holds the resource name.
     kind: &'static str,
     name: String,
     #[serde(skip)]
     brokers: Vec<String>,
     #[serde(flatten)]
     part: Part,
-    /// Keys that somebody set come first.
+    /// Explicitly set keys come first.
     configuration: Vec<Setting>,
 }
 
 #[derive(Debug, Serialize)]
 struct Setting {
     key: String,
-    /// Absent where it is secret, or not set.
+    /// `None` if the value is sensitive or not set.
     value: Option<String>,
     default: Option<&'static str>,
     is_secret: bool,
     is_dynamic: bool,
     source: &'static str,
     meaning: &'static str,
-    /// Present for a key that Milena does not obey.
+    /// Set only for a key that Milena does not support.
     effect: Option<&'static str>,
 }
 
-/// The topic or broker that the request names; else this broker.
-fn resource(visitor: &Visitor, operation: Operation) -> Result<(&'static str, ConfigResource), Failure> {
-    if !visitor.fields.text("topic").is_empty() {
-        return Ok(("topic", ConfigResource::topic(&*visitor.topic("topic", operation)?.name)));
+/// Returns the topic or broker named in the request. Defaults to this broker.
+fn resource(user: &Visitor, operation: Operation) -> Result<(&'static str, ConfigResource), Failure> {
+    if !user.fields.text("topic").is_empty() {
+        return Ok(("topic", ConfigResource::topic(&*user.topic("topic", operation)?.name)));
     }
-    visitor.require_cluster(operation)?;
-    let id = visitor.fields.optional("broker")?.map_or(visitor.console.settings.node, NodeId);
-    visitor.image.broker(id).ok_or_else(|| Failure::missing(format!("There is no broker {id}.")))?;
+    user.require_cluster(operation)?;
+    let id = user.fields.optional("broker")?.map_or(user.console.settings.node, NodeId);
+    user.image.broker(id).ok_or_else(|| Failure::missing(format!("There is no broker {id}.")))?;
     Ok(("broker", ConfigResource::broker(id)))
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Configuration, Failure> {
-    let (kind, resource) = resource(&visitor, Operation::DescribeConfigs)?;
+pub(crate) async fn show(user: Visitor) -> Result<Configuration, Failure> {
+    let (kind, resource) = resource(&user, Operation::DescribeConfigs)?;
     let described =
-        visitor.admin().describe_configs(std::slice::from_ref(&resource)).await?.remove(&resource);
-    let is_found = visitor.fields.search();
+        user.admin().describe_configs(std::slice::from_ref(&resource)).await?.remove(&resource);
+    let matches_search = user.fields.search();
     let mut entries: Vec<_> =
-        described.transpose()?.into_iter().flatten().filter(|(key, _)| is_found(key)).collect();
+        described.transpose()?.into_iter().flatten().filter(|(key, _)| matches_search(key)).collect();
     entries.sort_by_key(|(_, entry)| entry.source == ConfigSource::Default);
-    let (part, shown) = Part::of(&visitor.fields, entries)?;
-    let configuration = shown.into_iter().map(|(key, entry)| setting(resource.kind, key, entry)).collect();
-    let brokers = visitor.image.brokers().map(|broker| broker.id.to_string()).collect();
+    let (part, displayed) = Part::of(&user.fields, entries)?;
+    let configuration = displayed.into_iter().map(|(key, entry)| setting(resource.kind, key, entry)).collect();
+    let brokers = user.image.brokers().map(|broker| broker.id.to_string()).collect();
     Ok(Configuration { kind, name: resource.name, brokers, part, configuration })
 }
 
@@ -90,19 +91,19 @@ fn setting(kind: ConfigKind, key: String, entry: ConfigEntry) -> Setting {
     }
 }
 
-pub(crate) async fn set(visitor: Visitor) -> Result<Done, Failure> {
-    let (kind, mut resource) = resource(&visitor, Operation::AlterConfigs)?;
-    let key: String = visitor.fields.required("key")?;
+pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
+    let (kind, mut resource) = resource(&user, Operation::AlterConfigs)?;
+    let key: String = user.fields.required("key")?;
     let see = link("configuration", &[(kind, &resource.name), ("search", &key)]);
-    if resource.kind == ConfigKind::Broker && visitor.fields.is_on("all") {
+    if resource.kind == ConfigKind::Broker && user.fields.is_on("all") {
         resource = ConfigResource::all_brokers();
     }
-    if visitor.fields.text("value").len() > STRING_BYTES_MAX {
+    if user.fields.text("value").len() > STRING_BYTES_MAX {
         return Err(Failure::wrong(format!("A value has at most {STRING_BYTES_MAX} bytes.")));
     }
-    let change = visitor.fields.optional("value")?.map_or(ConfigChange::Delete, ConfigChange::Set);
+    let change = user.fields.optional("value")?.map_or(ConfigChange::Delete, ConfigChange::Set);
     let changes = [(resource, [(key, change)].into())];
-    all_done(visitor.admin().incremental_alter_configs(&changes, false).await?.into_values())?;
+    all_done(user.admin().incremental_alter_configs(&changes, false).await?.into_values())?;
     Ok(Done { see })
 }
 

@@ -1,5 +1,6 @@
-//! Keys and values as text, without a setting. The first format that fits wins: the records of Kafka's own topics; Avro, Protobuf
-//! or JSON behind the id of a schema; JSON; UTF-8; the fields of Protobuf without a schema; hexadecimal. No record stays empty.
+//! Decodes record keys and values to text and detects their format. The first matching format is used, in this order: records of
+//! Kafka's internal topics; Avro, Protobuf or JSON after a schema id; JSON; UTF-8; Protobuf fields without a schema; hexadecimal.
+//! Every record can therefore be displayed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,45 +24,45 @@ mod tests;
 
 pub use registry::Registry;
 
-/// The formats that a visitor can choose.
+/// The formats that a console user can choose.
 pub(crate) const FORMATS: [&str; 5] = ["auto", "text", "hex", "integer", "protobuf"];
-/// A larger record is not decoded as Avro or Protobuf: its tree takes many times its size.
+/// A larger record is not decoded as Avro or Protobuf, because the decoded tree needs many times the record's size in memory.
 const STRUCTURED_BYTES_MAX: usize = 256 * 1024;
 
-/// What stands for bytes on a page.
+/// The text that a page displays for a key, value or header.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Shown {
     text: String,
-    /// How the bytes were read.
+    /// The format that was used to decode the bytes.
     pub(crate) format: &'static str,
     pub(crate) size_bytes: usize,
-    /// Whether the text is only the beginning.
+    /// Whether the text is truncated.
     is_cut: bool,
-    /// Why a better format failed.
+    /// Why decoding with the schema failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
 }
 
-/// The name of a format, and the text in it. The text may go a little beyond the wanted length.
+/// The format name and the decoded text. The text may be slightly longer than the requested limit.
 type Decoded = (&'static str, String);
 
 /// Decodes the records of one request.
 pub(crate) struct Decoder {
     console: Arc<Console>,
     topic: String,
-    /// Of keys and of values.
+    /// The key format and the value format.
     formats: [&'static str; 2],
     bytes_max: usize,
 }
 
 impl Decoder {
-    pub(crate) fn of(visitor: &Visitor, bytes_max: usize) -> Result<Self, Failure> {
-        let fields = &visitor.fields;
+    pub(crate) fn of(user: &Visitor, bytes_max: usize) -> Result<Self, Failure> {
+        let fields = &user.fields;
         let formats = [fields.choice("key_as", &FORMATS)?, fields.choice("value_as", &FORMATS)?];
-        Ok(Self { console: visitor.console.clone(), topic: fields.required("topic")?, formats, bytes_max })
+        Ok(Self { console: user.console.clone(), topic: fields.required("topic")?, formats, bytes_max })
     }
 
-    /// The key and the value.
+    /// Decodes the key and the value of `record`.
     pub(crate) async fn record(&self, record: &Excerpt) -> [Shown; 2] {
         let [key, value] =
             internal::decode(&self.topic, record).map_or([None, None], |texts| texts.map(Some));
@@ -88,14 +89,14 @@ impl Decoder {
     }
 }
 
-/// The name or value of a header.
+/// Decodes the name or value of a header.
 pub(crate) fn header(field: Option<&Field>, bytes_max: usize) -> Shown {
     field.map_or_else(Shown::null, |field| {
         Shown::new(field, without_schema(field, "auto", bytes_max), bytes_max)
     })
 }
 
-/// The bytes as text, if they are UTF-8 and every character can be seen.
+/// Returns the bytes as text if they are valid UTF-8 and all characters are printable.
 pub(crate) fn readable(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| text.chars().all(|letter| text::visible(letter) == letter))
 }
@@ -105,7 +106,7 @@ fn structured(field: &Field) -> Option<&[u8]> {
 }
 
 fn without_schema(field: &Field, format: &str, bytes_max: usize) -> Decoded {
-    // Enough to see that the text goes on, whatever character was cut.
+    // Four extra bytes show that the text continues, even if the limit splits a multi-byte character.
     let beginning = &field.bytes[..field.bytes.len().min(bytes_max + 4)];
     let lossy = || ("text", String::from_utf8_lossy(beginning).into_owned());
     let fields = || Some(("protobuf fields", protobuf::raw_fields(structured(field)?, bytes_max)?));
@@ -136,7 +137,7 @@ fn as_text(beginning: &[u8], field: &Field) -> Option<Decoded> {
     is_json(behind_id).then(|| ("json", behind_id.to_owned()))
 }
 
-/// Log lines with colours, or text in an older encoding.
+/// Returns true if few characters are unprintable, as in log lines with colour codes or text in a legacy encoding.
 fn is_mostly_text(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let odd = text
@@ -145,7 +146,7 @@ fn is_mostly_text(bytes: &[u8]) -> bool {
     odd.count() * 8 <= bytes.len()
 }
 
-/// As Java's serializers of Short, Integer and Long write it.
+/// Decodes the output of Java's Short, Integer and Long serializers.
 fn integer(bytes: &[u8]) -> Option<i64> {
     let (first, rest) = bytes.split_first().filter(|_| [2, 4, 8].contains(&bytes.len()))?;
     Some(rest.iter().fold(first.cast_signed().into(), |number, byte| number << 8 | i64::from(*byte)))
@@ -170,7 +171,7 @@ impl Shown {
         Self { format: "null", ..Self::default() }
     }
 
-    /// The same with a line for each member, where the text is JSON.
+    /// Returns a copy in which JSON text is indented, with one line per member.
     pub(crate) fn indented(&self) -> Self {
         let is_json = !["text", "hex"].contains(&self.format);
         Self { text: if is_json { json::indent(&self.text) } else { self.text.clone() }, ..self.clone() }
@@ -186,7 +187,7 @@ impl fmt::Display for Shown {
 impl Render for Shown {
     fn render(&self) -> Markup {
         html! {
-            // A browser drops the first line end of a `pre`.
+            // Browsers ignore the first newline in a `pre` element.
             @if self.format == "null" { small { "null" } } @else { pre { "\n" (self.to_string()) } }
             @if let Some(note) = &self.note { small { (note) } }
         }

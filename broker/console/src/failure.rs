@@ -1,4 +1,4 @@
-//! Why a request has no page, and the page that says so.
+//! The error type of console requests, and the error page.
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::form::Forms;
 use crate::page::Page;
 
-/// A status of HTTP, and a sentence for the visitor.
+/// An HTTP status and an error message for the console user.
 #[derive(Debug, Serialize, thiserror::Error)]
 #[error("{error}")]
 pub(crate) struct Failure {
@@ -40,20 +40,20 @@ impl Failure {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
     }
 
-    /// The same failure, after a sentence that says where it happened.
+    /// Prefixes the message with `context`, a sentence that describes where the failure happened.
     pub(crate) fn after(self, context: &str) -> Self {
         Self::new(self.status, format!("{context} {}", self.error))
     }
 }
 
-/// The first refusal among the answers to a change.
-pub(crate) fn all_done<T>(answers: impl IntoIterator<Item = Result<T, Refused>>) -> Result<(), Failure> {
-    Ok(answers.into_iter().try_for_each(|answer| answer.map(drop))?)
+/// Returns the first rejection among the results of a change, if any.
+pub(crate) fn all_done<T>(results: impl IntoIterator<Item = Result<T, Refused>>) -> Result<(), Failure> {
+    Ok(results.into_iter().try_for_each(|result| result.map(drop))?)
 }
 
 impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Self {
-        let status = match refused.code {
+    fn from(rejection: Refused) -> Self {
+        let status = match rejection.code {
             ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound | ErrorCode::OffsetOutOfRange => {
                 StatusCode::NOT_FOUND
             }
@@ -62,14 +62,14 @@ impl From<Refused> for Failure {
             code if code.retriable() => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };
-        Self::new(status, refused.to_string())
+        Self::new(status, rejection.to_string())
     }
 }
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(refused) => refused.into(),
+            ClientError::Refused(rejection) => rejection.into(),
             other => Self::new(StatusCode::BAD_GATEWAY, other.to_string()),
         }
     }
@@ -83,7 +83,7 @@ impl From<BatchError> for Failure {
 
 impl Page for Failure {
     fn title(&self) -> String {
-        "That did not work".to_owned()
+        "Request failed".to_owned()
     }
 
     fn body(&self, _: &Forms) -> Markup {

@@ -1,4 +1,4 @@
-//! The named texts of a request: those of its address, and those of a form, an upload or a JSON object in its body.
+//! Request parameters, read from the query string and from a form, upload or JSON object in the body.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -27,8 +27,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Fields(BTreeMap<String, String>);
 
 impl Fields {
-    pub(crate) fn of(address: &Uri) -> Self {
-        Self(pairs(address.query().unwrap_or_default().as_bytes()))
+    pub(crate) fn of(uri: &Uri) -> Self {
+        Self(pairs(uri.query().unwrap_or_default().as_bytes()))
     }
 
     /// Adds the fields of a body of at most `bytes_max`.
@@ -36,12 +36,12 @@ impl Fields {
         let (head, body) = request.into_parts();
         let bytes = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
         let bytes =
-            bytes.map_err(|_| Failure::new(StatusCode::REQUEST_TIMEOUT, "The request came too slowly."))?;
+            bytes.map_err(|_| Failure::new(StatusCode::REQUEST_TIMEOUT, "Timed out reading the request."))?;
         let bytes = bytes.map_err(|_| {
             let limit = text::size(bytes_max as u64);
             Failure::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("The request is larger than {limit}, or was cut off."),
+                format!("The request is larger than {limit}, or is incomplete."),
             )
         })?;
         if has_type(&head.headers, "multipart/form-data") {
@@ -56,29 +56,29 @@ impl Fields {
     }
 
     async fn read_upload(&mut self, mut request: Request) -> Result<(), Failure> {
-        let broken = |error: &dyn Display| Failure::wrong(format!("The upload cannot be read: {error}"));
+        let upload_error = |error: &dyn Display| Failure::wrong(format!("The upload cannot be read: {error}"));
         DefaultBodyLimit::disable().apply(&mut request);
-        let mut parts = Multipart::from_request(request, &()).await.map_err(|error| broken(&error))?;
+        let mut parts = Multipart::from_request(request, &()).await.map_err(|error| upload_error(&error))?;
         for _ in 0..FIELDS_MAX {
-            let Some(part) = parts.next_field().await.map_err(|error| broken(&error))? else { break };
+            let Some(part) = parts.next_field().await.map_err(|error| upload_error(&error))? else { break };
             let name = part.name().unwrap_or_default().to_owned();
-            let bytes = part.bytes().await.map_err(|error| broken(&error))?;
-            // A byte-order mark chooses UTF-16.
+            let bytes = part.bytes().await.map_err(|error| upload_error(&error))?;
+            // The upload is decoded as UTF-16 if it starts with that byte-order mark.
             let (text, _, is_malformed) = UTF_8.decode(&bytes);
             if is_malformed {
-                return Err(broken(&"it is neither UTF-8 nor UTF-16"));
+                return Err(upload_error(&"it is neither UTF-8 nor UTF-16"));
             }
             self.0.insert(name, text.into_owned());
         }
         Ok(())
     }
 
-    /// A field as it was typed.
+    /// Returns a field without trimming it.
     pub(crate) fn exact(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    /// A field without the blanks around it.
+    /// Returns a field with surrounding whitespace removed.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.exact(name).trim()
     }
@@ -89,7 +89,7 @@ impl Fields {
 
     pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let text = self.text(name);
-        let parse = || text.parse().map_err(|_| Failure::wrong(format!("{text} is no valid {name}.")));
+        let parse = || text.parse().map_err(|_| Failure::wrong(format!("{text} is not a valid {name}.")));
         (!text.is_empty()).then(parse).transpose()
     }
 
@@ -97,22 +97,22 @@ impl Fields {
         self.optional(name)?.ok_or_else(|| Failure::wrong(format!("The field {name} is empty.")))
     }
 
-    /// One of `choices`; the first for an empty field.
+    /// Returns the element of `choices` that matches the field, or the first element if the field is empty.
     pub(crate) fn choice(&self, name: &str, choices: &[&'static str]) -> Result<&'static str, Failure> {
         let text = self.text(name);
         let found = choices.iter().find(|choice| text.is_empty() || choice.eq_ignore_ascii_case(text));
         found
             .copied()
-            .ok_or_else(|| Failure::wrong(format!("{name} is one of {}, not {text}.", choices.join(", "))))
+            .ok_or_else(|| Failure::wrong(format!("{name} must be one of {}, not {text}.", choices.join(", "))))
     }
 
     pub(crate) fn time(&self, name: &str) -> Result<Timestamp, Failure> {
         let text: String = self.required(name)?;
         text::parse_moment(&text)
-            .ok_or_else(|| Failure::wrong(format!("{text} is no time: write one such as 2026-05-04 09:12.")))
+            .ok_or_else(|| Failure::wrong(format!("{text} is not a valid time: use the format 2026-05-04 09:12.")))
     }
 
-    /// The `name=value` of each line of a field.
+    /// Parses each line of a field as `name=value`.
     pub(crate) fn lines(&self, name: &str) -> Result<Vec<(String, String)>, Failure> {
         let pair = |line: &str| {
             let (key, value) = line
@@ -127,7 +127,7 @@ impl Fields {
         lines().map(pair).collect()
     }
 
-    /// Whether the visitor has typed the name of what is to be deleted.
+    /// Checks that the user confirmed a deletion by typing the resource name.
     pub(crate) fn confirms(&self, name: &str) -> Result<(), Failure> {
         match self.text("confirm") == name.trim() {
             true => Ok(()),
@@ -135,7 +135,8 @@ impl Fields {
         }
     }
 
-    /// Refuses a field that no string of Kafka's protocol can hold, except those that are never sent as one.
+    /// Rejects fields that are too long for a Kafka protocol string. `LONG_FIELDS` are exempt, because they are never sent as
+    /// strings.
     pub(crate) fn check_lengths(&self) -> Result<(), Failure> {
         match self
             .0
@@ -149,28 +150,28 @@ impl Fields {
         }
     }
 
-    /// Whether a text contains the field `search`, in any letter case.
+    /// Returns a predicate that tests whether a text contains the `search` field, ignoring case.
     pub(crate) fn search(&self) -> impl Fn(&str) -> bool + use<> {
-        let wanted = self.text("search").to_lowercase();
-        move |text| wanted.is_empty() || text.to_lowercase().contains(&wanted)
+        let needle = self.text("search").to_lowercase();
+        move |text| needle.is_empty() || text.to_lowercase().contains(&needle)
     }
 
-    /// A link to `page` with these fields, some of them changed.
+    /// Returns a link to `page` with the current fields, overridden by `changed`.
     pub(crate) fn link(&self, page: &str, changed: &[(&str, &dyn Display)]) -> String {
         let is_kept = |name: &str| name != "done" && changed.iter().all(|(other, _)| *other != name);
-        let kept = self
+        let unchanged = self
             .0
             .iter()
             .filter(|(name, _)| is_kept(name))
             .map(|(name, value)| (&**name, value as &dyn Display));
-        link(page, &kept.chain(changed.iter().copied()).collect::<Vec<_>>())
+        link(page, &unchanged.chain(changed.iter().copied()).collect::<Vec<_>>())
     }
 }
 
 /// Whether the body has this media type.
-pub(crate) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
+pub(crate) fn has_type(headers: &HeaderMap, media_type: &str) -> bool {
     let named = headers.get(CONTENT_TYPE).and_then(|named| named.to_str().ok()?.split(';').next());
-    named.is_some_and(|named| named.trim().eq_ignore_ascii_case(wanted))
+    named.is_some_and(|named| named.trim().eq_ignore_ascii_case(media_type))
 }
 
 fn pairs(bytes: &[u8]) -> BTreeMap<String, String> {
@@ -179,7 +180,7 @@ fn pairs(bytes: &[u8]) -> BTreeMap<String, String> {
 
 fn members(bytes: &[u8]) -> Result<BTreeMap<String, String>, Failure> {
     let object: BTreeMap<String, &serde_json::value::RawValue> = serde_json::from_slice(bytes)
-        .map_err(|error| Failure::wrong(format!("The body is no JSON object: {error}")))?;
+        .map_err(|error| Failure::wrong(format!("The body is not a JSON object: {error}")))?;
     let member = |(name, value)| Some((name, text::of_json(value)?));
     Ok(object.into_iter().take(FIELDS_MAX).filter_map(member).collect())
 }

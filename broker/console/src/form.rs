@@ -1,20 +1,20 @@
-//! Forms and their labelled controls. Controls begin with the values of the request, so a search keeps what was typed.
+//! HTML forms and labelled controls. Controls are prefilled from the request, so a search form keeps the user's input.
 
 use maud::{Markup, html};
 
 use crate::fields::Fields;
 
-/// What the forms of a page need from its request.
+/// The request data needed to render the forms of a page.
 #[derive(Debug, Default)]
 pub(crate) struct Forms {
     pub(crate) fields: Fields,
     pub(crate) user: Option<String>,
-    /// Proves that a form came from a page of the console; absent where the console only reads.
+    /// CSRF token, which proves that a form came from a console page. `None` in read-only mode.
     pub(crate) token: Option<String>,
 }
 
 impl Forms {
-    /// A form that changes something; nothing where the console only reads.
+    /// Renders a form that makes a change. Renders nothing in read-only mode.
     pub(crate) fn post(&self, action: &str, button: &str, controls: &Markup) -> Markup {
         html! {
             @if let Some(token) = &self.token {
@@ -27,17 +27,17 @@ impl Forms {
         }
     }
 
-    /// Removes the item of a row, with a second click.
+    /// Renders a remove button for a table row. The user must confirm with a second click.
     pub(crate) fn remove(&self, action: &str) -> Markup {
         html! { @if self.token.is_some() { details { summary { "Remove" } (self.post(action, "Yes, remove", &html! {})) } } }
     }
 
-    /// Says how to allow changes, where the console only reads.
+    /// In read-only mode, renders a note that explains how to enable changes.
     pub(crate) fn read_only_note(&self) -> Markup {
         html! { @if self.token.is_none() { p class="notice" { (crate::route::READ_ONLY) } } }
     }
 
-    /// The form above a list.
+    /// Renders the search form above a list.
     pub(crate) fn search(&self, label: &str, sorts: &[&str]) -> Markup {
         html! {
             form role="search" {
@@ -71,7 +71,7 @@ pub(crate) fn textarea(label: &str, name: &str) -> Markup {
     html! { label class="long" { (label) textarea name=(name) rows="4" spellcheck="false" {} } }
 }
 
-/// The control that [`Fields::confirms`] reads. No link can fill it in.
+/// Renders the confirmation input that `Fields::confirms` checks. A link cannot prefill it.
 pub(crate) fn confirmation() -> Markup {
     html! { label { "Type its name to confirm" input name="confirm" autocomplete="off" required; } }
 }

@@ -1,4 +1,4 @@
-//! The last hour of the cluster and of this broker as graphs, without Prometheus.
+//! Graphs of the last hour for the cluster and this broker. They do not need Prometheus.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,24 +23,24 @@ struct Step {
 }
 
 impl Step {
-    fn rate(&self, of: fn(&Sample) -> f64) -> f64 {
-        (of(&self.later) - of(&self.earlier)) / self.seconds
+    fn rate(&self, counter: fn(&Sample) -> f64) -> f64 {
+        (counter(&self.later) - counter(&self.earlier)) / self.seconds
     }
 }
 
 type Measure = (&'static str, Unit, fn(&Step) -> f64);
 
 const MEASURES: [Measure; 8] = [
-    ("Received a second", Unit::Bytes, |step| step.rate(|it| it.received_bytes as f64)),
-    ("Sent a second", Unit::Bytes, |step| step.rate(|it| it.sent_bytes as f64)),
-    ("Requests a second", Unit::Number, |step| step.rate(|it| it.requests as f64)),
-    ("Errors a second", Unit::Number, |step| step.rate(|it| it.errors as f64)),
-    ("Mean time of a produce, ms", Unit::Number, |step| {
+    ("Received per second", Unit::Bytes, |step| step.rate(|it| it.received_bytes as f64)),
+    ("Sent per second", Unit::Bytes, |step| step.rate(|it| it.sent_bytes as f64)),
+    ("Requests per second", Unit::Number, |step| step.rate(|it| it.requests as f64)),
+    ("Errors per second", Unit::Number, |step| step.rate(|it| it.errors as f64)),
+    ("Mean produce time, ms", Unit::Number, |step| {
         let produces = step.rate(|it| it.produces as f64);
         if produces > 0.0 { step.rate(|it| it.produce_seconds) * 1000.0 / produces } else { 0.0 }
     }),
     ("Connections", Unit::Number, |step| step.later.connections as f64),
-    ("Processor, % of a core", Unit::Number, |step| step.rate(|it| it.processor_seconds) * 100.0),
+    ("CPU, % of a core", Unit::Number, |step| step.rate(|it| it.processor_seconds) * 100.0),
     ("Memory", Unit::Bytes, |step| step.later.resident_bytes as f64),
 ];
 
@@ -49,7 +49,7 @@ const MEASURES: [Measure; 8] = [
 pub(crate) struct History(Mutex<[Series; MEASURES.len()]>);
 
 impl History {
-    /// Samples the broker for ever.
+    /// Samples the broker's metrics in an endless loop.
     pub(crate) async fn record(&self, view: &dyn View) {
         loop {
             let (earlier, since) = (view.sample(), Instant::now());
@@ -77,9 +77,9 @@ pub(crate) struct Graphs {
     broker: Vec<Chart>,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Graphs, Failure> {
-    visitor.require_cluster(Operation::Describe)?;
-    let console = &visitor.console;
+pub(crate) async fn show(user: Visitor) -> Result<Graphs, Failure> {
+    user.require_cluster(Operation::Describe)?;
+    let console = &user.console;
     let cluster = console.surveys.latest().await.charts();
     Ok(Graphs { cluster, node: console.settings.node.0, broker: console.history.charts() })
 }

@@ -1,4 +1,4 @@
-//! One group: its members, and its lag by partition and over time.
+//! The page of one group: its members, and its lag by partition and over time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::page::{Page, Part, link, number, table, topic_link};
 use crate::route::Done;
 use crate::user::Visitor;
 
-/// Topics of a group that get a graph: those with the largest lag.
+/// Maximum number of lag graphs per group. The topics with the largest lag are shown.
 const CHARTS_MAX: usize = 12;
 
 #[derive(Debug, Serialize)]
@@ -23,7 +23,7 @@ pub(crate) struct Group {
     state: String,
     /// `classic`, `consumer` or `share`.
     kind: String,
-    /// Classic groups have neither epoch.
+    /// `epoch` and `target_epoch` are `None` for classic groups.
     epoch: Option<i32>,
     target_epoch: Option<i32>,
     assignor: String,
@@ -43,11 +43,11 @@ struct Member {
     host: String,
     partitions: usize,
     epoch: Option<i32>,
-    /// How many partitions it will have when the rebalance has ended.
+    /// Number of partitions in the member's target assignment.
     target: Option<usize>,
 }
 
-/// How far a group is in one partition.
+/// The position of a group in one partition.
 #[derive(Debug, Serialize)]
 struct Progress {
     topic: String,
@@ -56,36 +56,36 @@ struct Progress {
     /// The offset that the next record gets.
     end: Option<i64>,
     lag: Option<i64>,
-    /// The id of the member that reads it.
+    /// Id of the member that the partition is assigned to.
     member: Option<String>,
-    /// The id of another member that is about to get it.
+    /// Id of another member that has the partition in its target assignment.
     next_member: Option<String>,
-    /// How many members read it.
+    /// Number of members that the partition is assigned to.
     readers: usize,
-    /// Records of a share group, where this broker leads the partition.
+    /// Record counts of a share group (this field and the next two). Set only if this broker leads the partition.
     held: Option<i64>,
     released: Option<i64>,
     given_up: Option<i64>,
 }
 
-/// The group that the field `id` names.
-pub(crate) async fn describe(visitor: &Visitor) -> Result<GroupDescription, Failure> {
-    let id = visitor.fields.exact("id");
-    visitor.require(Operation::Describe, Kind::Group, id)?;
-    // The question for a coordinator would create this topic.
-    visitor
+/// Describes the group named in the `id` field.
+pub(crate) async fn describe(user: &Visitor) -> Result<GroupDescription, Failure> {
+    let id = user.fields.exact("id");
+    user.require(Operation::Describe, Kind::Group, id)?;
+    // Check that the topic exists, because a FindCoordinator request would create it.
+    user
         .image
         .topic("__consumer_offsets")
         .ok_or_else(|| Failure::missing(format!("There is no group {id}.")))?;
-    Ok(visitor.admin().describe_any_group(id).await?)
+    Ok(user.admin().describe_any_group(id).await?)
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Group, Failure> {
-    let (id, described) = (visitor.fields.exact("id"), describe(&visitor).await?);
-    let (part, partitions) = progress(&visitor, &described).await?;
-    let survey = visitor.console.surveys.latest().await;
-    let lags = survey.groups.get(id).into_iter().flat_map(|group| &group.lags);
-    let mut lags: Vec<_> = lags.filter(|it| visitor.sees(Kind::Topic, &it.topic)).collect();
+pub(crate) async fn show(user: Visitor) -> Result<Group, Failure> {
+    let (id, described) = (user.fields.exact("id"), describe(&user).await?);
+    let (part, partitions) = progress(&user, &described).await?;
+    let stats = user.console.surveys.latest().await;
+    let lags = stats.groups.get(id).into_iter().flat_map(|group| &group.lags);
+    let mut lags: Vec<_> = lags.filter(|it| user.sees(Kind::Topic, &it.topic)).collect();
     lags.sort_by_key(|it| std::cmp::Reverse(it.lag));
     let charts = lags.into_iter().take(CHARTS_MAX).map(|it| Chart {
         title: format!("Lag in {}", it.topic),
@@ -116,37 +116,37 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Group, Failure> {
     })
 }
 
-/// The partitions that have a committed offset or an owner.
-async fn progress(visitor: &Visitor, group: &GroupDescription) -> Result<(Part, Vec<Progress>), Failure> {
-    let id = visitor.fields.exact("id");
-    let committed = visitor.admin().any_group_offsets(id).await?;
-    let (mut owners, mut heirs) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+/// Returns the progress of each partition that has a committed offset or an assigned member.
+async fn progress(user: &Visitor, group: &GroupDescription) -> Result<(Part, Vec<Progress>), Failure> {
+    let id = user.fields.exact("id");
+    let committed = user.admin().any_group_offsets(id).await?;
+    let (mut owners, mut next_owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for member in &group.members {
         member.partitions.iter().for_each(|key| owners.entry(key).or_default().push(&member.id));
-        heirs.extend(member.target.iter().flatten().map(|key| (key, &member.id)));
+        next_owners.extend(member.target.iter().flatten().map(|key| (key, &member.id)));
     }
-    let tallies = visitor.console.view.tallies().into_iter().filter(|(key, _)| key.group == id);
-    let tallies: BTreeMap<_, _> = tallies.map(|(key, tally)| (key.partition, tally)).collect();
-    let mut keys: BTreeSet<_> = committed.keys().chain(owners.keys().chain(heirs.keys()).copied()).collect();
-    keys.retain(|(topic, _)| visitor.sees(Kind::Topic, &topic.as_str().into()));
-    let (part, shown) = Part::of(&visitor.fields, keys)?;
-    let wanted = shown.into_iter().map(|key| (key.clone(), OffsetSpec::Latest)).collect();
-    // The offsets are worth showing while a leader does not answer.
-    let ends = visitor.admin().list_offsets(&wanted, false).await.unwrap_or_default();
-    let rows = wanted.into_keys().map(|key| {
+    let record_counts = user.console.view.tallies().into_iter().filter(|(key, _)| key.group == id);
+    let record_counts: BTreeMap<_, _> = record_counts.map(|(key, counts)| (key.partition, counts)).collect();
+    let mut keys: BTreeSet<_> = committed.keys().chain(owners.keys().chain(next_owners.keys()).copied()).collect();
+    keys.retain(|(topic, _)| user.sees(Kind::Topic, &topic.as_str().into()));
+    let (part, displayed) = Part::of(&user.fields, keys)?;
+    let offset_specs = displayed.into_iter().map(|key| (key.clone(), OffsetSpec::Latest)).collect();
+    // Ignore errors: the committed offsets are still useful if a leader does not respond.
+    let ends = user.admin().list_offsets(&offset_specs, false).await.unwrap_or_default();
+    let rows = offset_specs.into_keys().map(|key| {
         let (at, readers) = (committed.get(&key), owners.get(&key).map(Vec::as_slice).unwrap_or_default());
         let end = ends.get(&key).and_then(|found| Some(found.as_ref().ok()?.offset.0));
-        let tally = visitor.image.topic(&key.0).and_then(|topic| tallies.get(&(topic.id, key.1)));
+        let counts = user.image.topic(&key.0).and_then(|topic| record_counts.get(&(topic.id, key.1)));
         Progress {
             committed: at.map(|at| at.offset.0),
             end,
             lag: at.zip(end).map(|(at, end)| at.lag(end)),
             member: readers.first().filter(|_| readers.len() == 1).map(|id| (*id).clone()),
-            next_member: heirs.get(&key).filter(|heir| !readers.contains(heir)).map(|id| (*id).clone()),
+            next_member: next_owners.get(&key).filter(|next_owner| !readers.contains(next_owner)).map(|id| (*id).clone()),
             readers: readers.len(),
-            held: tally.map(|tally| tally.held),
-            released: tally.map(|tally| tally.released),
-            given_up: tally.map(|tally| tally.given_up),
+            held: counts.map(|counts| counts.held),
+            released: counts.map(|counts| counts.released),
+            given_up: counts.map(|counts| counts.given_up),
             partition: key.1.0,
             topic: key.0,
         }
@@ -154,11 +154,11 @@ async fn progress(visitor: &Visitor, group: &GroupDescription) -> Result<(Part, 
     Ok((part, rows.collect()))
 }
 
-pub(crate) async fn delete(visitor: Visitor) -> Result<Done, Failure> {
-    let id = visitor.fields.exact("id");
-    visitor.require(Operation::Delete, Kind::Group, id)?;
-    visitor.fields.confirms(id)?;
-    visitor.admin().delete_group(id).await?;
+pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+    let id = user.fields.exact("id");
+    user.require(Operation::Delete, Kind::Group, id)?;
+    user.fields.confirms(id)?;
+    user.admin().delete_group(id).await?;
     Ok(Done { see: link("groups", &[]) })
 }
 

@@ -1,4 +1,4 @@
-//! The list of groups, with their lag.
+//! The page that lists groups and their lag.
 
 use std::cmp::Reverse;
 
@@ -26,18 +26,18 @@ struct Row {
     id: String,
     state: String,
     kind: String,
-    /// Topics with committed offsets that the visitor may see.
+    /// Number of topics with committed offsets that the user is allowed to see.
     topics: usize,
-    /// Records that the group has yet to read in them.
+    /// Total lag in those topics, in records.
     lag: Option<i64>,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Groups, Failure> {
-    let survey = visitor.console.surveys.latest().await;
-    let (is_found, sees_all) = (visitor.fields.search(), visitor.sees_cluster());
-    let rows = survey.groups.iter().filter(|(id, _)| is_found(id)).filter_map(|(id, group)| {
-        let sees_group = visitor.sees(Kind::Group, id);
-        let lags = || group.lags.iter().filter(|it| sees_group && visitor.sees(Kind::Topic, &it.topic));
+pub(crate) async fn show(user: Visitor) -> Result<Groups, Failure> {
+    let stats = user.console.surveys.latest().await;
+    let (matches_search, sees_all) = (user.fields.search(), user.sees_cluster());
+    let rows = stats.groups.iter().filter(|(id, _)| matches_search(id)).filter_map(|(id, group)| {
+        let sees_group = user.sees(Kind::Group, id);
+        let lags = || group.lags.iter().filter(|it| sees_group && user.sees(Kind::Topic, &it.topic));
         let topics = lags().count();
         let lag = lags().map(|it| it.lag).sum::<Option<_>>().filter(|_| topics > 0);
         (sees_group || sees_all).then(|| Row {
@@ -49,11 +49,11 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Groups, Failure> {
         })
     });
     let mut rows: Vec<_> = rows.collect();
-    if visitor.fields.choice("sort", &SORTS)? == "lag" {
+    if user.fields.choice("sort", &SORTS)? == "lag" {
         rows.sort_by_key(|row| Reverse(row.lag));
     }
-    let (part, groups) = Part::of(&visitor.fields, rows)?;
-    Ok(Groups { part, age: survey.age(), groups })
+    let (part, groups) = Part::of(&user.fields, rows)?;
+    Ok(Groups { part, age: stats.age(), groups })
 }
 
 impl Page for Groups {

@@ -1,9 +1,9 @@
-//! Keeps foreign pages from using a visitor's browser against the console.
+//! Protects the console against cross-site requests made through a user's browser.
 //!
-//! A foreign page cannot read a response, unless its own name is made to resolve to this address (DNS rebinding). So a console
-//! without logins answers only under `localhost`, an address, or a configured name. With logins it answers under every name: the
-//! cookie belongs to the name that the user chose. Another site may link to a page, and nothing else. Pages run only the console's
-//! own script, and cannot be framed.
+//! Another site cannot read a response unless its host name is made to resolve to the console's address (DNS rebinding). Without
+//! authentication, the console therefore accepts only `localhost`, an IP address or a configured name in the `Host` header. With
+//! authentication it accepts any host name, because the session cookie is bound to the name that the user chose. Other sites may
+//! only link to a page. Pages run only the console's own script and cannot be embedded in a frame.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,18 +33,18 @@ const HEADERS: [(HeaderName, &str); 6] = [
 ];
 
 pub(crate) async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
-    let refusal = if console.view.mechanisms().is_none()
+    let rejection = if console.view.mechanisms().is_none()
         && !is_local(request.headers(), &console.settings.hosts)
     {
         Some(
-            "This console has no login, so it answers only under localhost, an address, or a name of MILENA_CONSOLE_HOSTS.\n",
+            "Without authentication, the host must be localhost, an IP address, or a name in MILENA_CONSOLE_HOSTS.\n",
         )
     } else if is_foreign(request.headers()) && !follows_link(&request) {
-        Some("Another site sent this request.\n")
+        Some("Cross-site requests are not allowed.\n")
     } else {
         None
     };
-    let mut response = match refusal {
+    let mut response = match rejection {
         Some(reason) => (StatusCode::FORBIDDEN, reason).into_response(),
         None => next.run(request).await,
     };
@@ -65,7 +65,8 @@ fn is_local(headers: &HeaderMap, hosts: &[String]) -> bool {
     name.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok() || hosts.iter().any(is_named)
 }
 
-/// Browsers send `Sec-Fetch-Site` only to `localhost` and over TLS, and `Origin` elsewhere too. Other programs send neither.
+/// Returns true for a cross-site request. Browsers send `Sec-Fetch-Site` only to `localhost` or over TLS, but send `Origin` in
+/// other cases too. Non-browser clients send neither header.
 fn is_foreign(headers: &HeaderMap) -> bool {
     if let Some(site) = header(headers, "sec-fetch-site") {
         return !["same-origin", "none"].contains(&site);

@@ -1,13 +1,13 @@
-//! The console: pages about a cluster and its records, served by a broker.
+//! The web console. A broker serves these pages, which show the cluster and its records.
 //!
-//! | source | for | rights |
+//! | data source | used for | authorization |
 //! |---|---|---|
-//! | [`View`]: the broker's own state | metadata, graphs, the beginning of large records | judged for the visitor |
-//! | `survey`: the node asks all brokers | sizes, rates and lag in lists | judged for the visitor |
-//! | a client that logs in as the visitor | records, configuration, groups, every change | judged by the brokers too |
+//! | [`View`]: the broker's local state | metadata, graphs, the start of large records | checked for the console user |
+//! | `stats`: this node polls all brokers | sizes, rates and lag in lists | checked for the console user |
+//! | a client authenticated as the console user | records, configuration, groups, all changes | also checked by the brokers |
 //!
-//! Pages are HTML that is made here; with `Accept: application/json` the same address returns the same data. Every page lies in one
-//! folder and links are relative, so that a proxy may serve the console below any path.
+//! Pages are rendered as HTML on the server. With `Accept: application/json`, the same URL returns the same data as JSON. All
+//! pages are at one path level and links are relative, so a proxy can serve the console under any path prefix.
 
 use std::io;
 use std::sync::Arc;
@@ -58,22 +58,22 @@ pub use view::{Rights, Sample, View};
 /// The client id of the console's requests, for quotas and the audit log.
 pub const CLIENT_ID: &str = "milena-console";
 
-/// What does not change while the console runs.
+/// Console settings, which are fixed at startup.
 #[derive(Debug)]
 pub struct Settings {
-    /// Kafka's id of the cluster.
+    /// The Kafka cluster id.
     pub cluster_id: String,
     /// The broker that serves the console.
     pub node: NodeId,
-    /// Names under which browsers may reach a console without logins, beside `localhost` and addresses.
+    /// Host names, in addition to `localhost` and IP addresses, that are accepted when authentication is off.
     pub hosts: Vec<String>,
-    /// Whether a console without logins changes anything.
+    /// Whether changes are allowed when authentication is off.
     pub anonymous_writes: bool,
-    /// The source of schemas.
+    /// The schema registry used to decode records.
     pub registry: Option<Registry>,
 }
 
-/// What all requests share.
+/// State shared by all requests.
 struct Console {
     settings: Settings,
     view: Box<dyn View>,
@@ -83,7 +83,7 @@ struct Console {
     turns: records::Turns,
 }
 
-/// Serves the console on `socket` until the future is dropped. `surveyor` has the rights of the node.
+/// Serves the console on `socket` until the future is dropped. `stats_client` has the permissions of the node.
 ///
 /// # Errors
 /// If the socket cannot be used.
@@ -91,15 +91,15 @@ pub async fn serve(
     socket: std::net::TcpListener,
     settings: Settings,
     view: Box<dyn View>,
-    surveyor: Admin,
+    stats_client: Admin,
 ) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     let socket = tokio::net::TcpListener::from_std(socket)?;
-    let (sessions, surveys, history, turns) = Default::default();
-    let console = Arc::new(Console { settings, view, sessions, surveys, history, turns });
+    let (sessions, stats, history, permits) = Default::default();
+    let console = Arc::new(Console { settings, view, sessions, surveys: stats, history, turns: permits });
     tokio::join!(
         server::accept(socket, || router(console.clone())),
-        console.surveys.repeat(&*console.view, &surveyor),
+        console.surveys.repeat(&*console.view, &stats_client),
         console.history.record(&*console.view),
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! The form of the login, and the cookie of a session.
+//! The login page, and the handlers that set the session cookie and end the session.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ pub(crate) async fn log_in(State(console): State<Arc<Console>>, request: Request
         request.headers().get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     match begin(&console, request).await {
         Ok(cookie) => {
-            // Without a path the cookie is for the folder of this page, wherever a proxy put it.
+            // Without a `Path` attribute the cookie applies to this page's directory, whatever prefix a proxy adds.
             let cookie =
                 format!("{cookie}; HttpOnly; SameSite=Lax{}", if is_https { "; Secure" } else { "" });
             ([(SET_COOKIE, cookie)], Redirect::to(&next)).into_response()
@@ -68,19 +68,19 @@ pub(crate) async fn log_out(State(console): State<Arc<Console>>, headers: Header
 async fn begin(console: &Console, request: Request) -> Result<String, Failure> {
     let mut fields = Fields::default();
     fields.read(request, BODY_BYTES_MAX).await?;
-    let shown = match fields.optional("access_token")? {
+    let credentials = match fields.optional("access_token")? {
         Some(token) => Credentials::AccessToken(token),
         None => Credentials::Password {
             user: fields.required("user")?,
             password: fields.exact("password").to_owned(),
         },
     };
-    console.sessions.begin(console, shown).await
+    console.sessions.begin(console, credentials).await
 }
 
-/// The page that the visitor wanted, if it is one of the console.
-fn next_page(address: &Uri) -> String {
-    let fields = Fields::of(address);
+/// Returns the page to open after login: the `next` parameter if it is a console page, otherwise the overview.
+fn next_page(uri: &Uri) -> String {
+    let fields = Fields::of(uri);
     let next = fields.text("next");
     let page = next.split('?').next().unwrap_or_default();
     let is_own = page.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
@@ -109,7 +109,7 @@ impl Page for LoginPage {
                     button { "Use the token" }
                 }
             }
-            @if !self.takes_passwords && !self.takes_access_tokens { p { "This cluster asks for no login." } }
+            @if !self.takes_passwords && !self.takes_access_tokens { p { "This cluster does not require a login." } }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Partitions whose replicas are moving to other brokers, and how much is copied.
+//! The page that lists partition reassignments and their progress.
 
 use maud::{Markup, html};
 use milena_core::acl::Operation;
@@ -24,25 +24,25 @@ struct Row {
     partition: i32,
     adding: Vec<i32>,
     removing: Vec<i32>,
-    /// Of the new replica that has least.
+    /// Size of the new replica that has copied the least.
     copied_bytes: Option<u64>,
     size_bytes: Option<u64>,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Moves, Failure> {
-    visitor.require_cluster(Operation::Describe)?;
-    let survey = visitor.console.surveys.latest().await;
-    let all = visitor
+pub(crate) async fn show(user: Visitor) -> Result<Moves, Failure> {
+    user.require_cluster(Operation::Describe)?;
+    let stats = user.console.surveys.latest().await;
+    let all = user
         .image
         .topics()
         .flat_map(|topic| topic.partitions().map(move |(index, it)| (topic, index, it)));
     let moving = all.filter(|(_, _, it)| !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty());
-    let (part, shown) = Part::of(&visitor.fields, moving)?;
+    let (part, displayed) = Part::of(&user.fields, moving)?;
     let ids = |replicas: &[NodeId]| replicas.iter().map(|replica| replica.0).collect();
-    let rows = shown.into_iter().map(|(topic, index, partition)| {
-        let figures = survey.partition(topic.id, index.0);
+    let rows = displayed.into_iter().map(|(topic, index, partition)| {
+        let partition_stats = stats.partition(topic.id, index.0);
         let size_at =
-            |replica: &NodeId| figures?.sizes.iter().find(|(node, _)| node == replica).map(|(_, size)| *size);
+            |replica: &NodeId| partition_stats?.sizes.iter().find(|(node, _)| node == replica).map(|(_, size)| *size);
         Row {
             topic: topic.name.to_string(),
             partition: index.0,
@@ -74,6 +74,6 @@ impl Page for Moves {
             }
         };
         let columns = ["Topic", "#Partition", "From brokers", "To brokers", "#Copied", "#Size"];
-        html! { (table("Replicas that move", &columns, &rows)) (self.part.links(forms)) }
+        html! { (table("Partition reassignments", &columns, &rows)) (self.part.links(forms)) }
     }
 }

@@ -1,4 +1,4 @@
-//! The first page: what is wrong and what to do, the brokers, and the metadata quorum.
+//! The overview page: current problems with advice, the brokers, and the metadata quorum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ mod problems;
 
 use problems::Problem;
 
-/// The page is needed most when no controller answers.
+/// Kept short, because this page is needed most when no controller responds.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
@@ -34,7 +34,7 @@ pub(crate) struct Overview {
     partitions: usize,
     problems: Vec<Problem>,
     brokers: Vec<Broker>,
-    /// Empty without the permission to describe the cluster, as are the charts.
+    /// Empty, like `charts`, if the user lacks the Describe permission on the cluster.
     quorum: Vec<Replica>,
     charts: Vec<Chart>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Overview {
 #[derive(Debug, Serialize)]
 struct Broker {
     id: i32,
-    /// The address that clients get, by listener.
+    /// Advertised address by listener name.
     addresses: BTreeMap<String, String>,
     rack: Option<String>,
     state: &'static str,
@@ -55,11 +55,11 @@ struct Broker {
 struct Replica {
     id: i32,
     role: &'static str,
-    /// Metadata records that it lacks.
+    /// Number of metadata records that this replica has not fetched yet.
     lag: i64,
 }
 
-/// Whether a partition has a leader and all replicas in sync, those aside that a move adds.
+/// Returns true if the partition has a leader and all replicas are in sync. Replicas that a reassignment is adding are ignored.
 pub(crate) fn is_whole(partition: &PartitionImage) -> bool {
     partition.leader != NodeId::NONE && out_of_sync(partition).next().is_none()
 }
@@ -70,15 +70,15 @@ fn out_of_sync(partition: &PartitionImage) -> impl Iterator<Item = NodeId> {
         .filter(|replica| !partition.isr.contains(replica) && !partition.adding_replicas.contains(replica))
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Overview, Failure> {
-    let survey =
-        if visitor.sees_cluster() { visitor.console.surveys.latest().await } else { Default::default() };
+pub(crate) async fn show(user: Visitor) -> Result<Overview, Failure> {
+    let stats =
+        if user.sees_cluster() { user.console.surveys.latest().await } else { Default::default() };
     let brokers =
-        visitor.image.brokers().map(|it| (it.id, broker(&visitor, it, survey.disks.get(&it.id).copied())));
+        user.image.brokers().map(|it| (it.id, broker(&user, it, stats.disks.get(&it.id).copied())));
     let mut brokers: BTreeMap<_, _> = brokers.collect();
-    let (mut topics, mut partitions, mut damaged) = (0, 0, Vec::new());
+    let (mut topics, mut partitions, mut unhealthy) = (0, 0, Vec::new());
     let mut unavailable_replicas = problems::UnavailableReplicas::default();
-    for topic in visitor.topics() {
+    for topic in user.topics() {
         topics += 1;
         for (index, partition) in topic.partitions() {
             partitions += 1;
@@ -86,36 +86,36 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Overview, Failure> {
             for replica in &partition.replicas {
                 brokers.entry(*replica).and_modify(|broker| broker.replicas += 1);
             }
-            damaged.extend((!is_whole(partition)).then_some((&*topic.name, partition)));
+            unhealthy.extend((!is_whole(partition)).then_some((&*topic.name, partition)));
             for replica in
-                unavailable::replicas(&visitor.image, partition, survey.partition(topic.id, index.0))
+                unavailable::replicas(&user.image, partition, stats.partition(topic.id, index.0))
             {
                 unavailable_replicas.add(replica, &topic.name, index);
             }
         }
     }
     let mut problems =
-        problems::of_partitions(&damaged, |topic| visitor.console.view.min_in_sync(&visitor.image, topic));
+        problems::of_partitions(&unhealthy, |topic| user.console.view.min_in_sync(&user.image, topic));
     problems.extend(unavailable_replicas.into_problems());
-    problems.extend(problems::of_brokers(&visitor.image, &survey));
+    problems.extend(problems::of_brokers(&user.image, &stats));
     let (mut quorum, mut charts) = (Vec::new(), Vec::new());
-    if visitor.sees_cluster() {
-        let described = timeout(QUORUM_TIMEOUT, visitor.admin().describe_quorum()).await.ok();
+    if user.sees_cluster() {
+        let described = timeout(QUORUM_TIMEOUT, user.admin().describe_quorum()).await.ok();
         problems.splice(..0, problems::of_quorum(described.as_ref()));
         quorum = described.iter().flatten().flat_map(replicas).collect();
-        charts = survey.charts();
+        charts = stats.charts();
     }
     let (cluster_id, brokers) =
-        (visitor.console.settings.cluster_id.clone(), brokers.into_values().collect());
+        (user.console.settings.cluster_id.clone(), brokers.into_values().collect());
     Ok(Overview { cluster_id, topics, partitions, problems, brokers, quorum, charts })
 }
 
-fn broker(visitor: &Visitor, broker: &BrokerImage, disk: Option<Disk>) -> Broker {
-    let own = visitor.console.view.listener();
-    let shown = broker.endpoints.iter().filter(|endpoint| endpoint.name == own || visitor.sees_cluster());
+fn broker(user: &Visitor, broker: &BrokerImage, disk: Option<Disk>) -> Broker {
+    let own = user.console.view.listener();
+    let displayed = broker.endpoints.iter().filter(|endpoint| endpoint.name == own || user.sees_cluster());
     Broker {
         id: broker.id.0,
-        addresses: shown.map(|it| (it.name.to_string(), address(&it.host, it.port))).collect(),
+        addresses: displayed.map(|it| (it.name.to_string(), address(&it.host, it.port))).collect(),
         rack: broker.rack.as_ref().map(ToString::to_string),
         state: match (broker.fenced, broker.in_controlled_shutdown) {
             (true, _) => "down",

@@ -1,4 +1,4 @@
-//! The frame of every page, and the tables, links and lists that pages share.
+//! The layout of every page, and shared helpers for tables, links and pagination.
 
 use std::fmt::Display;
 
@@ -10,7 +10,7 @@ use crate::fields::Fields;
 use crate::form::Forms;
 use crate::text;
 
-/// Rows of a list that are shown at once.
+/// Number of rows per page of a list.
 pub(crate) const ROWS_MAX: usize = 50;
 
 const LINKS: [(&str, &str); 10] = [
@@ -22,17 +22,17 @@ const LINKS: [(&str, &str); 10] = [
     ("graphs", "Graphs"),
     ("configuration", "Configuration"),
     ("users", "Users"),
-    ("rules", "Access rules"),
+    ("rules", "ACLs"),
     ("quotas", "Quotas"),
 ];
 
-/// A page for people, whose fields are the data for programs.
+/// A page that can be rendered as HTML or serialized as JSON.
 pub(crate) trait Page: Serialize {
     fn title(&self) -> String;
     fn body(&self, forms: &Forms) -> Markup;
 }
 
-/// The document around the body of a page.
+/// Wraps the body of a page in the full HTML document.
 pub(crate) fn frame(title: &str, body: &Markup, forms: &Forms) -> String {
     let document = html! {
         (DOCTYPE)
@@ -62,16 +62,17 @@ pub(crate) fn frame(title: &str, body: &Markup, forms: &Forms) -> String {
             }
         }
     };
-    // Text has its angle brackets escaped, so those that remain delimit tags. Attributes keep their values: forms send them back.
+    // Angle brackets in text are escaped, so the remaining ones delimit tags. Attribute values stay unchanged, because forms
+    // submit them back.
     let mut is_in_tag = false;
-    let shown = document.0.chars().map(|letter| {
+    let displayed = document.0.chars().map(|letter| {
         is_in_tag = letter == '<' || is_in_tag && letter != '>';
         if is_in_tag { letter } else { text::visible(letter) }
     });
-    shown.collect()
+    displayed.collect()
 }
 
-/// A table that scrolls by itself where it is wider than the page. The name of a column of numbers begins with `#`.
+/// Renders a table that scrolls horizontally if it is wider than the page. A leading `#` in a column name marks a numeric column.
 pub(crate) fn table(caption: &str, columns: &[&str], rows: &Markup) -> Markup {
     html! {
         div class="wide" tabindex="0" role="region" aria-label=(caption) {
@@ -86,12 +87,12 @@ pub(crate) fn table(caption: &str, columns: &[&str], rows: &Markup) -> Markup {
     }
 }
 
-/// A cell for a number that may be unknown.
+/// Renders a numeric table cell, which is empty if the value is unknown.
 pub(crate) fn number(value: Option<impl Display>) -> Markup {
     html! { td class="number" { @if let Some(value) = value { (value) } } }
 }
 
-/// A relative link with parameters; empty ones are left out.
+/// Builds a relative link with query parameters. Empty parameters are omitted.
 pub(crate) fn link(page: &str, parameters: &[(&str, &dyn Display)]) -> String {
     let pairs = parameters
         .iter()
@@ -104,17 +105,17 @@ pub(crate) fn topic_link(name: &str) -> Markup {
     html! { a href=(link("topic", &[("name", &name)])) { (name) } }
 }
 
-/// Which rows of a list are shown.
+/// The current page of a paginated list.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(crate) struct Part {
-    /// From 1 on.
+    /// Page number, starting at 1.
     part: usize,
-    /// Rows of the whole list.
+    /// Total number of rows in the list.
     count: usize,
 }
 
 impl Part {
-    /// The rows that the field `part` asks for.
+    /// Returns the page of `rows` selected by the `part` field.
     pub(crate) fn of<T>(
         fields: &Fields,
         rows: impl IntoIterator<Item = T>,
@@ -125,11 +126,11 @@ impl Part {
             count += 1_usize;
             count.div_ceil(ROWS_MAX) == part
         };
-        let shown = rows.into_iter().filter(is_shown).collect();
-        Ok((Self { part, count }, shown))
+        let displayed = rows.into_iter().filter(is_shown).collect();
+        Ok((Self { part, count }, displayed))
     }
 
-    /// Links to the neighbouring parts.
+    /// Renders links to the previous and next page.
     pub(crate) fn links(self, forms: &Forms) -> Markup {
         let last = self.count.div_ceil(ROWS_MAX).max(1);
         let to = |part: usize| forms.fields.link("", &[("part", &part)]);

@@ -1,4 +1,4 @@
-//! Quotas of users, client ids and addresses.
+//! The page that lists and sets quotas for users, client ids and IP addresses.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const KEYS: [&str; 5] = [
     Kind::Mutations.key(),
     Kind::Connections.key(),
 ];
-/// Stands for all names without a quota of their own, as in Kafka's tools.
+/// The default entity, which applies to all names without a specific quota. Kafka's tools use the same notation.
 const DEFAULT: &str = "<default>";
 
 #[derive(Debug, Serialize)]
@@ -40,16 +40,16 @@ struct Row {
     limit: f64,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Quotas, Failure> {
-    visitor.require_cluster(Operation::DescribeConfigs)?;
-    let is_found = visitor.fields.search();
-    let all = visitor.image.quotas().iter();
+pub(crate) async fn show(user: Visitor) -> Result<Quotas, Failure> {
+    user.require_cluster(Operation::DescribeConfigs)?;
+    let matches_search = user.fields.search();
+    let all = user.image.quotas().iter();
     let found =
-        all.filter(|(entity, _)| entity.values().any(|name| is_found(name.as_deref().unwrap_or(DEFAULT))));
+        all.filter(|(entity, _)| entity.values().any(|name| matches_search(name.as_deref().unwrap_or(DEFAULT))));
     let limits =
         found.flat_map(|(entity, values)| values.iter().map(move |(key, limit)| (entity, key, *limit)));
-    let (part, shown) = Part::of(&visitor.fields, limits)?;
-    let rows = shown.into_iter().map(|(entity, key, limit)| {
+    let (part, displayed) = Part::of(&user.fields, limits)?;
+    let rows = displayed.into_iter().map(|(entity, key, limit)| {
         let entity = entity
             .iter()
             .map(|(kind, name)| (kind.to_string(), name.as_deref().unwrap_or(DEFAULT).to_owned()));
@@ -58,10 +58,10 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Quotas, Failure> {
     Ok(Quotas { part, quotas: rows.collect() })
 }
 
-/// Without a limit, removes the quota.
-pub(crate) async fn set(visitor: Visitor) -> Result<Done, Failure> {
-    visitor.require_cluster(Operation::AlterConfigs)?;
-    let fields = &visitor.fields;
+/// Sets a quota, or removes it if the `limit` field is empty.
+pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
+    user.require_cluster(Operation::AlterConfigs)?;
+    let fields = &user.fields;
     let limit: Option<f64> = fields.optional("limit")?;
     let name = |kind: &str| match if limit.is_some() { fields.text(kind) } else { fields.exact(kind) } {
         "" => None,
@@ -71,7 +71,7 @@ pub(crate) async fn set(visitor: Visitor) -> Result<Done, Failure> {
         ENTITY_TYPES.into_iter().filter_map(name).collect(),
         [(fields.choice("key", &KEYS)?.to_owned(), limit)].into(),
     );
-    all_done(visitor.admin().alter_client_quotas(&[change], false).await?.into_values())?;
+    all_done(user.admin().alter_client_quotas(&[change], false).await?.into_values())?;
     Ok(Done { see: link("quotas", &[]) })
 }
 

@@ -1,4 +1,5 @@
-//! Records: `search` says which, `reader` reads a partition, `scan` fills a page; `list`, `one`, `export` and `write` answer.
+//! Record pages. `search` selects records, `reader` reads a partition and `scan` fills a page. `list`, `one`, `export` and
+//! `write` contain the request handlers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,11 @@ mod scan;
 mod search;
 pub(crate) mod write;
 
-/// Requests of each kind that hold record batches or uploads in the broker's memory at a time.
+/// Maximum number of concurrent requests of each kind that hold record batches or uploads in the broker's memory.
 const TURNS_MAX: usize = 2;
 const TURN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Limits the memory of the console. Slow downloads and uploads have turns of their own, so that pages go on.
+/// Limits the console's memory use. Downloads and uploads can be slow, so they have separate permits and do not block pages.
 #[derive(Debug)]
 pub(crate) struct Turns {
     pages: Arc<Semaphore>,
@@ -53,38 +54,39 @@ impl Turns {
     }
 }
 
-async fn take(turns: &Arc<Semaphore>, kind: &str) -> Result<OwnedSemaphorePermit, Failure> {
-    let turn = timeout(TURN_TIMEOUT, turns.clone().acquire_owned()).await.ok().and_then(Result::ok);
-    turn.ok_or_else(|| {
+async fn take(permits: &Arc<Semaphore>, kind: &str) -> Result<OwnedSemaphorePermit, Failure> {
+    let permit = timeout(TURN_TIMEOUT, permits.clone().acquire_owned()).await.ok().and_then(Result::ok);
+    permit.ok_or_else(|| {
         Failure::unavailable(format!("The console runs {TURNS_MAX} {kind} at a time. Try again in a moment."))
     })
 }
 
-/// An offset for each of `keys`, in their order; `i64::MAX` where every record is older than the wanted time.
+/// Looks up an offset for each of `keys`, in order. Returns `i64::MAX` for a partition whose records are all older than the
+/// requested time.
 pub(crate) async fn offsets(
-    visitor: &Visitor,
+    user: &Visitor,
     keys: &[TopicPartition],
     spec: OffsetSpec,
     read_committed: bool,
 ) -> Result<Vec<i64>, Failure> {
-    let wanted = keys.iter().map(|key| (key.clone(), spec)).collect();
-    let mut found = visitor.admin().list_offsets(&wanted, read_committed).await?;
+    let offset_specs = keys.iter().map(|key| (key.clone(), spec)).collect();
+    let mut found = user.admin().list_offsets(&offset_specs, read_committed).await?;
     let offset = |key: &TopicPartition| {
         let found =
-            found.remove(key).ok_or_else(|| Failure::unavailable("A leader left a partition out."))?;
+            found.remove(key).ok_or_else(|| Failure::unavailable("A partition is missing from the leader's response."))?;
         let found = found
-            .map_err(|refused| Failure::from(refused).after(&format!("Partition {} of {}:", key.1, key.0)))?;
+            .map_err(|rejection| Failure::from(rejection).after(&format!("Partition {} of {}:", key.1, key.0)))?;
         Ok(if found.offset.0 < 0 { i64::MAX } else { found.offset.0 })
     };
     keys.iter().map(offset).collect()
 }
 
-/// A link to the records of a partition from an offset on.
+/// Returns a link to the records of a partition, starting at `offset`.
 pub(crate) fn from_offset(topic: &str, partition: i32, offset: i64) -> String {
     link("records", &[("topic", &topic), ("partition", &partition), ("from", &"offset"), ("start", &offset)])
 }
 
-/// A link to `page` about one record.
+/// Returns a link to `page` for one record.
 fn about(page: &str, topic: &str, partition: i32, offset: i64) -> String {
     link(page, &[("topic", &topic), ("partition", &partition), ("offset", &offset)])
 }

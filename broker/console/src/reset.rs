@@ -1,4 +1,5 @@
-//! Resets the offsets of a group in two steps. The preview computes them; its form carries them, so exactly those are committed.
+//! Resets the offsets of a group in two steps. The preview computes the new offsets and puts them in a form, so exactly those
+//! offsets are committed.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ const IS_ACTIVE: &str = "The group has members. Stop its consumers before you re
 pub(crate) struct Preview {
     id: String,
     is_active: bool,
-    /// `topic:partition:offset` of all partitions, separated by commas: the field `offsets` of the change.
+    /// Comma-separated `topic:partition:offset` for all partitions. This is the `offsets` field of the reset request.
     offsets: String,
     #[serde(flatten)]
     part: Part,
@@ -37,20 +38,20 @@ struct Row {
     partition: i32,
     committed: Option<i64>,
     new: i64,
-    /// After the reset.
+    /// The lag after the reset.
     lag: i64,
 }
 
-pub(crate) async fn preview(visitor: Visitor) -> Result<Preview, Failure> {
-    let (fields, described) = (&visitor.fields, group::describe(&visitor).await?);
-    let committed = visitor.admin().any_group_offsets(fields.exact("id")).await?;
+pub(crate) async fn preview(user: Visitor) -> Result<Preview, Failure> {
+    let (fields, described) = (&user.fields, group::describe(&user).await?);
+    let committed = user.admin().any_group_offsets(fields.exact("id")).await?;
     let mut keys: Vec<TopicPartition> = match fields.text("topic") {
         "" => committed
             .keys()
-            .filter(|(topic, _)| visitor.sees(Kind::Topic, &topic.as_str().into()))
+            .filter(|(topic, _)| user.sees(Kind::Topic, &topic.as_str().into()))
             .cloned()
             .collect(),
-        name => visitor
+        name => user
             .topic("topic", Operation::Describe)?
             .partitions()
             .map(|(index, _)| (name.to_owned(), index))
@@ -58,13 +59,13 @@ pub(crate) async fn preview(visitor: Visitor) -> Result<Preview, Failure> {
     };
     let partition: Option<i32> = fields.optional("partition")?;
     keys.retain(|(_, index)| partition.is_none_or(|partition| partition == index.0));
-    let starts = offsets(&visitor, &keys, OffsetSpec::Earliest, false).await?;
-    let ends = offsets(&visitor, &keys, OffsetSpec::Latest, false).await?;
+    let starts = offsets(&user, &keys, OffsetSpec::Earliest, false).await?;
+    let ends = offsets(&user, &keys, OffsetSpec::Latest, false).await?;
     let committed: Vec<_> = keys.iter().map(|key| committed.get(key).map(|it| it.offset.0)).collect();
-    let wanted = match fields.choice("to", &TARGETS)? {
+    let targets = match fields.choice("to", &TARGETS)? {
         "earliest" => starts.clone(),
         "latest" => ends.clone(),
-        "time" => offsets(&visitor, &keys, OffsetSpec::At(fields.time("value")?), false).await?,
+        "time" => offsets(&user, &keys, OffsetSpec::At(fields.time("value")?), false).await?,
         "offset" => vec![fields.required("value")?; keys.len()],
         _ => {
             let by: i64 = fields.required("value")?;
@@ -75,7 +76,7 @@ pub(crate) async fn preview(visitor: Visitor) -> Result<Preview, Failure> {
         }
     };
     let rows = keys.into_iter().enumerate().map(|(at, (topic, index))| {
-        let new = wanted[at].min(ends[at]).max(starts[at]);
+        let new = targets[at].min(ends[at]).max(starts[at]);
         Row { topic, partition: index.0, committed: committed[at], new, lag: ends[at] - new }
     });
     let rows: Vec<_> = rows.collect();
@@ -94,25 +95,25 @@ pub(crate) async fn preview(visitor: Visitor) -> Result<Preview, Failure> {
     })
 }
 
-pub(crate) async fn apply(visitor: Visitor) -> Result<Done, Failure> {
-    let id = visitor.fields.exact("id");
-    visitor.require(Operation::Read, Kind::Group, id)?;
+pub(crate) async fn apply(user: Visitor) -> Result<Done, Failure> {
+    let id = user.fields.exact("id");
+    user.require(Operation::Read, Kind::Group, id)?;
     let mut offsets = BTreeMap::new();
-    // A commit succeeds or fails by partition, so everything is checked first.
-    for item in visitor.fields.text("offsets").split(',') {
+    // A commit can fail for individual partitions, so validate all of them first.
+    for item in user.fields.text("offsets").split(',') {
         let ((topic, index), offset) =
-            parse(item).ok_or_else(|| Failure::wrong(format!("{item:?} is no topic:partition:offset.")))?;
-        visitor.require(Operation::Read, Kind::Topic, &topic)?;
-        visitor
+            parse(item).ok_or_else(|| Failure::wrong(format!("{item:?} is not of the form topic:partition:offset.")))?;
+        user.require(Operation::Read, Kind::Topic, &topic)?;
+        user
             .image
             .partition(&topic, index)
             .ok_or_else(|| Failure::missing(format!("{topic} has no partition {index}.")))?;
         offsets.insert((topic, index), offset);
     }
-    if !group::describe(&visitor).await?.members.is_empty() {
+    if !group::describe(&user).await?.members.is_empty() {
         return Err(Failure::wrong(IS_ACTIVE));
     }
-    all_done(visitor.admin().alter_any_group_offsets(id, &offsets).await?.into_values())?;
+    all_done(user.admin().alter_any_group_offsets(id, &offsets).await?.into_values())?;
     Ok(Done { see: link("group", &[("id", &id)]) })
 }
 

@@ -1,7 +1,7 @@
-//! The road of a request: find the visitor, read the fields, call the handler, answer as HTML or JSON.
+//! Request handling: identifies the user, reads the fields, calls the handler, and responds with HTML or JSON.
 //!
-//! A change needs the token of a form, or a JSON body: a browser sends that type to another site only after asking it, and the
-//! console never agrees.
+//! To prevent CSRF, a change needs either a form token or a JSON body. A browser sends JSON to another site only after a CORS
+//! preflight request, which the console never approves.
 
 use std::sync::Arc;
 
@@ -22,21 +22,21 @@ use crate::form::Forms;
 use crate::page::{Page, frame, link};
 use crate::user::Visitor;
 
-pub(crate) const READ_ONLY: &str = "This console has no logins, so it only reads. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
-/// The body of a change, an imported file included.
+pub(crate) const READ_ONLY: &str = "Without authentication, the console is read-only. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
+/// Maximum body size of a change request, including an imported file.
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
 
 type Route = MethodRouter<Arc<Console>>;
 type Handler = dyn Fn(Visitor, Format) -> BoxFuture<'static, Result<Response, Failure>> + Send + Sync;
 
-/// A change was made.
+/// The result of a successful change.
 #[derive(Debug, Serialize)]
 pub(crate) struct Done {
-    /// The page that shows the result, as [`link`] makes it.
+    /// Link to the page that shows the result, built with [`link`].
     pub(crate) see: String,
 }
 
-/// What a client wants to get.
+/// The response format that the client requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Html,
@@ -65,36 +65,36 @@ impl Format {
     }
 }
 
-/// GET of a page.
+/// Creates a GET route for a page.
 pub(crate) fn page<P: Page, F>(show: fn(Visitor) -> F) -> Route
 where
     F: Future<Output = Result<P, Failure>> + Send + 'static,
 {
-    let handler = move |visitor: Visitor, format: Format| {
-        let forms = visitor.forms();
-        async move { Ok(format.answer(&show(visitor).await?, &forms)) }.boxed()
+    let handler = move |user: Visitor, format: Format| {
+        let forms = user.forms();
+        async move { Ok(format.answer(&show(user).await?, &forms)) }.boxed()
     };
     route(MethodFilter::GET, Arc::new(handler))
 }
 
-/// GET of a download.
+/// Creates a GET route for a download.
 pub(crate) fn file<F>(send: fn(Visitor) -> F) -> Route
 where
     F: Future<Output = Result<Response, Failure>> + Send + 'static,
 {
-    route(MethodFilter::GET, Arc::new(move |visitor, _| send(visitor).boxed()))
+    route(MethodFilter::GET, Arc::new(move |user, _| send(user).boxed()))
 }
 
-/// POST of a change.
+/// Creates a POST route for a change.
 pub(crate) fn change<F>(apply: fn(Visitor) -> F) -> Route
 where
     F: Future<Output = Result<Done, Failure>> + Send + 'static,
 {
-    let answer = |done: Done, format| match format {
+    let respond = |done: Done, format| match format {
         Format::Html => Redirect::to(&format!("{}&done=1", done.see)).into_response(),
         Format::Json => axum::Json(done).into_response(),
     };
-    let handler = move |visitor, format| async move { Ok(answer(apply(visitor).await?, format)) }.boxed();
+    let handler = move |user, format| async move { Ok(respond(apply(user).await?, format)) }.boxed();
     route(MethodFilter::POST, Arc::new(handler))
 }
 
@@ -109,40 +109,40 @@ fn route(method: MethodFilter, handler: Arc<Handler>) -> Route {
 async fn handle(console: Arc<Console>, request: Request, handler: Arc<Handler>) -> Response {
     let (head, body) = request.into_parts();
     let format = Format::of(&head.headers);
-    let visitor = match Visitor::of(console, &head).await {
-        Ok(visitor) => visitor,
+    let user = match Visitor::of(console, &head).await {
+        Ok(user) => user,
         Err(failure) if failure.status == StatusCode::UNAUTHORIZED && format == Format::Html => {
-            let wanted =
+            let requested_path =
                 head.uri.path_and_query().filter(|_| head.method.is_safe()).map_or("", |path| path.as_str());
-            return Redirect::to(&link("login", &[("next", &wanted.trim_start_matches('/'))]))
+            return Redirect::to(&link("login", &[("next", &requested_path.trim_start_matches('/'))]))
                 .into_response();
         }
         Err(failure) => return format.fail(&failure, &Forms::default()),
     };
-    let forms = Forms { fields: Default::default(), ..visitor.forms() };
-    let answer = match head.method.is_safe() {
-        true => handler(visitor, format).await,
-        // A task of its own finishes the change if the browser leaves.
-        false => tokio::spawn(apply(visitor, Request::from_parts(head, body), handler))
+    let forms = Forms { fields: Default::default(), ..user.forms() };
+    let response = match head.method.is_safe() {
+        true => handler(user, format).await,
+        // Run the change in a separate task, so that it completes even if the browser disconnects.
+        false => tokio::spawn(apply(user, Request::from_parts(head, body), handler))
             .await
             .unwrap_or_else(|error| Err(Failure::unavailable(error.to_string()))),
     };
-    answer.unwrap_or_else(|failure| format.fail(&failure, &forms))
+    response.unwrap_or_else(|failure| format.fail(&failure, &forms))
 }
 
-async fn apply(mut visitor: Visitor, request: Request, handler: Arc<Handler>) -> Result<Response, Failure> {
-    let token = visitor.forms().token.ok_or_else(|| Failure::forbidden(READ_ONLY))?;
+async fn apply(mut user: Visitor, request: Request, handler: Arc<Handler>) -> Result<Response, Failure> {
+    let token = user.forms().token.ok_or_else(|| Failure::forbidden(READ_ONLY))?;
     let (format, is_json) = (Format::of(request.headers()), has_type(request.headers(), "application/json"));
-    let _turn = visitor.console.turns.change().await?;
-    visitor.fields.read(request, BODY_BYTES_MAX).await?;
-    visitor.fields.check_lengths()?;
-    if !is_json && !is_same_secret(visitor.fields.exact("token"), &token) {
+    let _permit = user.console.turns.change().await?;
+    user.fields.read(request, BODY_BYTES_MAX).await?;
+    user.fields.check_lengths()?;
+    if !is_json && !is_same_secret(user.fields.exact("token"), &token) {
         return Err(Failure::forbidden(
             "This form is out of date, or from another site. Load its page again.",
         ));
     }
-    let console = visitor.console.clone();
-    let answer = handler(visitor, format).await;
+    let console = user.console.clone();
+    let response = handler(user, format).await;
     console.surveys.outdate();
-    answer
+    response
 }

@@ -1,4 +1,4 @@
-//! The last hour of a value, in memory.
+//! An in-memory time series that covers the last hour.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ pub(crate) const SPAN_SECONDS: u32 = 3600;
 /// All points but the newest are at least this far apart.
 pub(crate) const STEP_SECONDS: u32 = 10;
 
-/// Seconds since the epoch and a value, oldest first. A value that stands still takes two points.
+/// Points of Unix time in seconds and value, oldest first. A run of equal values is stored as two points.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct Series(VecDeque<(u32, f32)>);
 

@@ -1,4 +1,5 @@
-//! The connections of browsers, limited in number and time: they share descriptors and memory with the broker's clients.
+//! The console's HTTP server. It limits the number and lifetime of connections, because they share file descriptors and memory
+//! with the broker's clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,20 +14,21 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-/// Further connections wait in the backlog of the socket.
+/// Maximum number of open connections. Further connections wait in the socket's backlog.
 const CONNECTIONS_MAX: usize = 128;
-/// Time until the head of the next request is complete.
+/// Time allowed for receiving the complete headers of the next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 128 * 1024;
-/// A connection takes requests for this long, and has as long again for its last response.
+/// A connection accepts requests for this long, then has the same time again to finish its last response.
 const LIFETIME: Duration = Duration::from_secs(1800);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves for ever. The routes are made for the first visitor: an idle broker has none in memory.
+/// Accepts connections in an endless loop. The router is built on the first connection, so an unused console needs no memory for
+/// it.
 pub(crate) async fn accept(socket: TcpListener, routes: impl Fn() -> Router) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut router = None;
-    while let Ok(place) = room.clone().acquire_owned().await {
+    while let Ok(permit) = permits.clone().acquire_owned().await {
         let Ok((stream, peer)) = socket.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
@@ -34,7 +36,7 @@ pub(crate) async fn accept(socket: TcpListener, routes: impl Fn() -> Router) {
         let router = router.get_or_insert_with(&routes).clone();
         tokio::spawn(async move {
             serve_connection(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), router).await;
-            drop(place);
+            drop(permit);
         });
     }
 }

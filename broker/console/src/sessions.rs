@@ -1,5 +1,6 @@
-//! Logins. The console has no users of its own: it logs in at the brokers with the visitor's password or access token, and does so
-//! again every minute and when the stored password changes. Without logins everybody shares one anonymous session.
+//! Console sessions. The console stores no users: it authenticates to the brokers with the user's password or access token. It
+//! re-authenticates every minute and when the stored password changes. If authentication is off, all requests share one anonymous
+//! session.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,16 +18,16 @@ use milena_protocol::{Bytes, Uuid};
 use crate::failure::Failure;
 use crate::{CLIENT_ID, Console};
 
-/// Sessions at a time; the one that was idle longest gives way.
+/// Maximum number of sessions. The session that has been idle longest is evicted first.
 const SESSIONS_MAX: usize = 256;
 /// Time without a request after which a session ends.
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3600);
-/// Time for which a login at the brokers is trusted.
+/// Time after which a session must re-authenticate to the brokers.
 const LOGIN_AGE_MAX: Duration = Duration::from_secs(60);
-/// A page should not wait long for a broker that is gone.
+/// Kept short, so that a page does not wait long for a broker that is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a visitor shows.
+/// The credentials that a console user presents.
 #[derive(Clone)]
 pub(crate) enum Credentials {
     Password { user: String, password: String },
@@ -35,13 +36,13 @@ pub(crate) enum Credentials {
 
 #[derive(Clone)]
 pub(crate) struct Session {
-    /// Absent for the anonymous visitor.
+    /// `None` for the anonymous user.
     pub(crate) user: Option<String>,
     pub(crate) admin: Arc<Admin>,
-    /// Forms carry it.
+    /// The CSRF token that forms include.
     pub(crate) token: String,
     credentials: Option<Credentials>,
-    /// What the cluster had stored of the password at the login.
+    /// The user's SCRAM stored keys at the time of authentication, used to detect a password change.
     stored_keys: [Option<Bytes>; 2],
     trusted_until: Instant,
     used_at: Instant,
@@ -59,36 +60,36 @@ enum SessionKey {
 pub(crate) struct Sessions(Mutex<HashMap<SessionKey, Session>>);
 
 impl Sessions {
-    /// The session of a request: by its cookie, or by its `Authorization` header.
+    /// Returns the session identified by the request's cookie or `Authorization` header.
     pub(crate) async fn find(&self, console: &Console, headers: &HeaderMap) -> Result<Session, Failure> {
         let by_cookie = cookie(console, headers).filter(|key| self.lock().contains_key(key));
-        let (key, shown) = match by_cookie {
+        let (key, credentials) = match by_cookie {
             _ if console.view.mechanisms().is_none() => (SessionKey::Anonymous, None),
             Some(key) => (key, None),
-            None => authorization(headers).map(|(key, shown)| (key, Some(shown))).ok_or_else(no_login)?,
+            None => authorization(headers).map(|(key, credentials)| (key, Some(credentials))).ok_or_else(no_login)?,
         };
-        let Some(known) = self.touch(&key) else {
-            return Ok(self.insert(key, Session::open(console, shown).await?));
+        let Some(cached) = self.touch(&key) else {
+            return Ok(self.insert(key, Session::open(console, credentials).await?));
         };
-        if Instant::now() < known.trusted_until
-            && known.stored_keys == stored_keys(console, known.credentials.as_ref())
+        if Instant::now() < cached.trusted_until
+            && cached.stored_keys == stored_keys(console, cached.credentials.as_ref())
         {
-            return Ok(known);
+            return Ok(cached);
         }
-        let renewed = Session::open(console, known.credentials).await;
+        let renewed = Session::open(console, cached.credentials).await;
         let mut sessions = self.lock();
         if renewed.as_ref().is_err_and(|failure| failure.status == StatusCode::UNAUTHORIZED) {
             sessions.remove(&key);
         }
         let session = sessions.get_mut(&key).ok_or_else(no_login)?;
-        *session = Session { token: known.token, ..renewed? };
+        *session = Session { token: cached.token, ..renewed? };
         Ok(session.clone())
     }
 
-    /// Logs in, and returns `name=value` of the cookie.
-    pub(crate) async fn begin(&self, console: &Console, shown: Credentials) -> Result<String, Failure> {
+    /// Authenticates, starts a session, and returns its cookie as `name=value`.
+    pub(crate) async fn begin(&self, console: &Console, credentials: Credentials) -> Result<String, Failure> {
         let id = secret();
-        self.insert(SessionKey::Cookie(id.clone()), Session::open(console, Some(shown)).await?);
+        self.insert(SessionKey::Cookie(id.clone()), Session::open(console, Some(credentials)).await?);
         Ok(format!("{}={id}", cookie_name(console)))
     }
 
@@ -121,11 +122,11 @@ impl Sessions {
 
 impl Session {
     async fn open(console: &Console, credentials: Option<Credentials>) -> Result<Self, Failure> {
-        let (mut trusted, stored_keys) = (LOGIN_AGE_MAX, stored_keys(console, credentials.as_ref()));
+        let (mut lifetime, stored_keys) = (LOGIN_AGE_MAX, stored_keys(console, credentials.as_ref()));
         let (user, admin) = match (&credentials, console.view.mechanisms()) {
             (None, None) => (None, client(console, None)?),
             (None, Some(_)) => return Err(no_login()),
-            (Some(_), None) => return Err(Failure::wrong("This cluster asks for no login.")),
+            (Some(_), None) => return Err(Failure::wrong("This cluster does not require a login.")),
             (Some(Credentials::Password { user, password }), Some(offered)) => {
                 let login = |mechanism| Login::new(mechanism, user.clone(), password.clone());
                 let logins = mechanisms(console, user, offered).into_iter().map(login).collect();
@@ -134,7 +135,7 @@ impl Session {
             (Some(Credentials::AccessToken(token)), Some(_)) => {
                 let admin = log_in(console, vec![Login::by_access_token(token.clone())]).await?;
                 let token = console.view.check_token(token).ok_or_else(no_login)?;
-                trusted = trusted.min(token.expires_at.duration_since(SystemTime::now()).unwrap_or_default());
+                lifetime = lifetime.min(token.expires_at.duration_since(SystemTime::now()).unwrap_or_default());
                 (Some(token.user), admin)
             }
         };
@@ -145,7 +146,7 @@ impl Session {
             token: secret(),
             credentials,
             stored_keys,
-            trusted_until: now + trusted,
+            trusted_until: now + lifetime,
             used_at: now,
         })
     }
@@ -157,7 +158,7 @@ fn stored_keys(console: &Console, credentials: Option<&Credentials>) -> [Option<
     [Hash::Sha256, Hash::Sha512].map(|hash| Some(image.credential(user, hash as i8)?.stored_key.clone()))
 }
 
-/// The mechanisms for a password, in the order to try them: each one in vain is a failed login in the audit log.
+/// Returns the password mechanisms, the most likely one first. Each failed attempt is recorded in the audit log.
 fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec<Mechanism> {
     let image = console.view.image();
     offered.retain(|mechanism| *mechanism != Mechanism::OAuthBearer);
@@ -169,7 +170,8 @@ fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec
     offered
 }
 
-/// A client with the first login that the broker accepts. The refusal names no mechanism: their order depends on the user.
+/// Returns a client that uses the first of `logins` that the broker accepts. The error names no mechanism, because their order
+/// depends on the user.
 async fn log_in(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Failure> {
     for login in logins {
         let admin = client(console, Some(login))?;
@@ -179,7 +181,7 @@ async fn log_in(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Fai
             Err(error) => return Err(error.into()),
         }
     }
-    Err(Failure::new(StatusCode::UNAUTHORIZED, "The cluster refused this login."))
+    Err(Failure::new(StatusCode::UNAUTHORIZED, "The cluster rejected these credentials."))
 }
 
 fn client(console: &Console, login: Option<Login>) -> Result<Arc<Admin>, Failure> {
@@ -203,23 +205,23 @@ fn secret() -> String {
     format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
 
-/// Browsers share cookies between the ports of a host, so each console has a name of its own.
+/// Returns a cookie name unique to this console, because browsers share cookies between the ports of a host.
 fn cookie_name(console: &Console) -> String {
     format!("milena_{:.8}_{}", fingerprint(console.settings.cluster_id.as_bytes()), console.settings.node)
 }
 
 fn cookie(console: &Console, headers: &HeaderMap) -> Option<SessionKey> {
-    let wanted = cookie_name(console);
+    let expected_name = cookie_name(console);
     let cookies = headers.get_all(COOKIE).into_iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == wanted).map(|(_, id)| SessionKey::Cookie(id.to_owned()))
+    pairs.find(|(name, _)| *name == expected_name).map(|(_, id)| SessionKey::Cookie(id.to_owned()))
 }
 
 fn authorization(headers: &HeaderMap) -> Option<(SessionKey, Credentials)> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, value) = header.split_once(' ')?;
-    let shown = match scheme.to_ascii_lowercase().as_str() {
+    let credentials = match scheme.to_ascii_lowercase().as_str() {
         "bearer" => Credentials::AccessToken(value.trim().to_owned()),
         "basic" => {
             let pair = String::from_utf8(BASE64_STANDARD.decode(value.trim()).ok()?).ok()?;
@@ -228,5 +230,5 @@ fn authorization(headers: &HeaderMap) -> Option<(SessionKey, Credentials)> {
         }
         _ => return None,
     };
-    Some((SessionKey::Header(fingerprint(header.as_bytes())), shown))
+    Some((SessionKey::Header(fingerprint(header.as_bytes())), credentials))
 }

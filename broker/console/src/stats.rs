@@ -1,8 +1,8 @@
-//! Figures that only all brokers together have: sizes and rates of topics, the lag of groups, the room on disks.
+//! Cluster-wide statistics: topic sizes and rates, group lag, and free disk space.
 //!
-//! One task collects them once a minute, and sooner for a visitor if that is cheap. Pages sort and filter the latest survey in
-//! memory, so their time depends neither on the number of visitors nor on the slowest broker. A survey has the rights of the node:
-//! pages must filter it.
+//! One task collects them from all brokers once a minute, and earlier for a page request if collecting is cheap. Pages sort and
+//! filter the latest statistics in memory, so their latency depends neither on the number of users nor on the slowest broker.
+//! Statistics are collected with the node's permissions, so pages must filter them by the user's permissions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,31 +21,31 @@ use crate::series::Series;
 
 mod collect;
 
-/// Time between two surveys while nobody looks.
+/// Time between two collections when no page is requested.
 const INTERVAL: Duration = Duration::from_secs(60);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// After a survey the task rests this many times as long, up to [`INTERVAL`].
+/// After a collection, the task pauses for this multiple of the collection's duration, up to [`INTERVAL`].
 const REST_FACTOR: u32 = 100;
-/// A page waits this long for a new survey, if the last one was as quick.
+/// A page waits at most this long for new statistics, and only if the last collection took less than this.
 const WAIT_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
-    /// When it began; absent before the first one.
+    /// When the collection started. `None` before the first collection.
     began: Option<Instant>,
     took: Duration,
     pub(crate) topics: std::collections::HashMap<TopicId, TopicFigures>,
     pub(crate) groups: BTreeMap<ByteString, GroupFigures>,
     /// The fullest disk of each broker.
     pub(crate) disks: BTreeMap<NodeId, Disk>,
-    /// Brokers whose figures are missing, and why.
+    /// Brokers whose statistics are missing, with the error message.
     pub(crate) failures: BTreeMap<NodeId, String>,
     /// A series for each of [`TOTALS`].
     totals: [Series; TOTALS.len()],
 }
 
 const TOTALS: [(&str, Unit); 4] = [
-    ("Records a second", Unit::Number),
+    ("Records per second", Unit::Number),
     ("Lag of all groups", Unit::Number),
     ("Size of all replicas", Unit::Bytes),
     ("Partitions that lack a replica", Unit::Number),
@@ -53,24 +53,24 @@ const TOTALS: [(&str, Unit); 4] = [
 
 #[derive(Debug, Default)]
 pub(crate) struct TopicFigures {
-    /// By index.
+    /// Ordered by partition index.
     pub(crate) partitions: Box<[PartitionFigures]>,
-    /// Offsets a second since the survey before.
+    /// Growth of the end offsets per second since the previous collection.
     pub(crate) rate: Option<f64>,
-    /// Empty while nothing is written.
+    /// History of `rate`. Empty while no records are written.
     pub(crate) rates: Series,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PartitionFigures {
     end: Option<i64>,
-    /// Bytes of each replica.
+    /// Size of each replica in bytes.
     pub(crate) sizes: Vec<(NodeId, u64)>,
     /// The brokers whose replica is in a full log directory.
     pub(crate) on_full_disk: Vec<NodeId>,
-    /// The leader, if it does not list the log. That is normal for a moment after a topic is created.
+    /// The leader, if it does not list the log. This is normal shortly after a topic is created.
     unlisted_by: Option<NodeId>,
-    /// The leader, if it has not listed the log in two surveys.
+    /// The leader, if it did not list the log in two consecutive collections.
     pub(crate) leader_without_log: Option<NodeId>,
 }
 
@@ -78,14 +78,14 @@ pub(crate) struct PartitionFigures {
 pub(crate) struct GroupFigures {
     pub(crate) state: String,
     pub(crate) kind: String,
-    /// By the name of the topic.
+    /// Sorted by topic name.
     pub(crate) lags: Vec<TopicLag>,
 }
 
 #[derive(Debug)]
 pub(crate) struct TopicLag {
     pub(crate) topic: ByteString,
-    /// Absent if the end of a partition is unknown.
+    /// `None` if the end offset of a partition is unknown.
     pub(crate) lag: Option<i64>,
     pub(crate) history: Series,
 }
@@ -112,22 +112,22 @@ impl Survey {
         self.topics.get(&topic)?.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// Says how old the figures are.
+    /// Returns a sentence with the age of the statistics.
     pub(crate) fn age(&self) -> String {
-        let age = |began: Instant| format!("Figures are {} s old.", began.elapsed().as_secs());
-        self.began.map_or_else(|| "The first figures are being collected.".to_owned(), age)
+        let age = |started_at: Instant| format!("Statistics are {} s old.", started_at.elapsed().as_secs());
+        self.began.map_or_else(|| "The first statistics are being collected.".to_owned(), age)
     }
 }
 
 impl TopicFigures {
-    /// Bytes of one copy.
+    /// Returns the size of the topic in bytes, counting one replica per partition.
     pub(crate) fn size_bytes(&self) -> Option<u64> {
         self.partitions.iter().map(PartitionFigures::size_bytes).sum()
     }
 }
 
 impl PartitionFigures {
-    /// Bytes of the largest replica.
+    /// Returns the size of the largest replica in bytes.
     pub(crate) fn size_bytes(&self) -> Option<u64> {
         self.sizes.iter().map(|(_, size)| *size).max()
     }
@@ -139,7 +139,7 @@ impl GroupFigures {
     }
 }
 
-/// The latest survey, and the way to ask for the next.
+/// Holds the latest statistics and triggers the next collection.
 #[derive(Debug, Default)]
 pub(crate) struct Surveys {
     latest: watch::Sender<Arc<Survey>>,
@@ -149,31 +149,31 @@ pub(crate) struct Surveys {
 
 impl Surveys {
     pub(crate) async fn latest(&self) -> Arc<Survey> {
-        let mut surveys = self.latest.subscribe();
-        let survey = surveys.borrow().clone();
-        let rest = (survey.took * REST_FACTOR).clamp(INTERVAL_MIN, INTERVAL);
-        let is_due = survey.began.is_none_or(|began| began.elapsed() > survey.took + rest);
+        let mut updates = self.latest.subscribe();
+        let stats = updates.borrow().clone();
+        let pause = (stats.took * REST_FACTOR).clamp(INTERVAL_MIN, INTERVAL);
+        let is_due = stats.began.is_none_or(|started_at| started_at.elapsed() > stats.took + pause);
         if is_due || self.is_outdated.load(Ordering::Relaxed) {
             self.wanted.notify_waiters();
-            if survey.took < WAIT_MAX {
-                timeout(WAIT_MAX, surveys.changed()).await.ok();
+            if stats.took < WAIT_MAX {
+                timeout(WAIT_MAX, updates.changed()).await.ok();
             }
         }
         self.latest.borrow().clone()
     }
 
-    /// A visitor has changed the cluster, and expects to see that.
+    /// Marks the statistics as outdated after a change, so that the next page request refreshes them.
     pub(crate) fn outdate(&self) {
         self.is_outdated.store(true, Ordering::Relaxed);
     }
 
-    /// Surveys the cluster for ever.
+    /// Collects statistics in an endless loop.
     pub(crate) async fn repeat(&self, view: &dyn View, admin: &Admin) {
         loop {
             timeout(INTERVAL, self.wanted.notified()).await.ok();
             self.is_outdated.store(false, Ordering::Relaxed);
-            let former = self.latest.borrow().clone();
-            self.latest.send_replace(Arc::new(collect::survey(admin, &view.image(), &former).await));
+            let previous = self.latest.borrow().clone();
+            self.latest.send_replace(Arc::new(collect::survey(admin, &view.image(), &previous).await));
         }
     }
 }

@@ -1,4 +1,4 @@
-// The live tail: asks for the records after those on the page, and puts their rows on top. The server makes all markup.
+// Live tail: polls for records newer than those on the page and inserts their rows at the top. The server renders all markup.
 const PAUSE_MS = 500;
 const ROWS_MAX = 500;
 
@@ -7,7 +7,7 @@ const status = document.getElementById("found");
 const rows = document.querySelector("tbody");
 let tail = null;
 
-/** Shows the records that came since the last call. Returns whether there were more than a page holds. */
+/** Shows the records that arrived since the last call. Returns true if there were more than fit on one page. */
 async function update(signal) {
   const response = await fetch(button.dataset.newer, { signal });
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
@@ -24,7 +24,7 @@ async function follow(signal) {
   while (!signal.aborted) {
     try {
       if (!document.hidden && (await update(signal))) hasGaps = true;
-      say(hasGaps ? "Live. Records came faster than the page shows them: some are left out." : "Live.");
+      say(hasGaps ? "Live. Some records are skipped because they arrive too fast." : "Live.");
     } catch (error) {
       if (!signal.aborted) say(`Trying again. ${error.message}`);
     }
@@ -32,7 +32,7 @@ async function follow(signal) {
   }
 }
 
-/** A screen reader speaks every change, so the same text is not set twice. */
+/** Sets the status only if the text differs, because a screen reader announces every change. */
 function say(text) {
   if (status.textContent !== text) status.textContent = text;
 }

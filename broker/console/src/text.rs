@@ -1,4 +1,4 @@
-//! Numbers, times and foreign characters as people read them.
+//! Formats numbers, times and control characters for display.
 
 use std::fmt::Display;
 
@@ -18,40 +18,41 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{value:.1} TiB")
 }
 
-/// A number with decimals only where they matter.
+/// Formats a number with two decimals, or with none if it is whole or at least 100.
 pub(crate) fn amount(value: f64) -> String {
     if value >= 100.0 || value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }
 
-/// `1 topic`, `2 topics`.
+/// Formats a count with its noun: `1 topic`, `2 topics`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Items with commas between them.
+/// Joins the items with commas.
 pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// A moment in UTC; empty where there is none.
+/// Formats a timestamp in UTC. Returns an empty string for a missing or invalid timestamp.
 pub(crate) fn moment(timestamp: Timestamp) -> String {
     let time = jiff::Timestamp::from_millisecond(timestamp.0).ok().filter(|_| timestamp.0 >= 0);
     time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S.%3f").to_string()).unwrap_or_default()
 }
 
-/// Reads ISO 8601, in UTC where no offset is named. Times before 1970 would mean "latest" or "earliest" to a broker.
+/// Parses ISO 8601, assuming UTC if no offset is given. Times before 1970 become 0, because a broker reads negative timestamps as
+/// "latest" or "earliest".
 pub(crate) fn parse_moment(text: &str) -> Option<Timestamp> {
     let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     let time = text.parse::<jiff::Timestamp>().ok().or_else(in_utc)?;
     Some(Timestamp(time.as_millisecond().max(0)))
 }
 
-/// The content of a JSON string, the text of any other value, or `None` for null.
+/// Returns the content of a JSON string, `None` for null, or the JSON text of any other value.
 pub(crate) fn of_json(value: &RawValue) -> Option<String> {
     serde_json::from_str(value.get()).unwrap_or_else(|_| Some(value.get().to_owned()))
 }
 
-/// A sign in place of a character that would vanish, steer a terminal, or turn the text around it.
+/// Replaces a character with a visible symbol if it is invisible, controls a terminal, or changes the text direction.
 pub(crate) fn visible(letter: char) -> char {
     match letter {
         '\t' | '\n' | '\r' => letter,

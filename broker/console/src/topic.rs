@@ -1,4 +1,4 @@
-//! One topic: its partitions, its rate, and the groups that read it.
+//! The page of one topic: its partitions, its write rate, and the groups that consume it.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) mod changes;
 pub(crate) struct Topic {
     name: String,
     id: String,
-    /// Absent if nothing was written in the last hour.
+    /// `None` if no records were written in the last hour.
     rate: Option<Chart>,
     #[serde(flatten)]
     part: Part,
@@ -37,7 +37,7 @@ struct Partition {
     leader: Option<i32>,
     replicas: Vec<i32>,
     in_sync: Vec<i32>,
-    /// The replicas that do not serve or cannot append.
+    /// The replicas that cannot serve reads or cannot append.
     unavailable: Vec<UnavailableReplica>,
     /// Offset of the oldest record.
     start: Option<i64>,
@@ -52,49 +52,49 @@ struct Reader {
     lag: Option<i64>,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Topic, Failure> {
-    let topic = visitor.topic("name", Operation::Describe)?;
+pub(crate) async fn show(user: Visitor) -> Result<Topic, Failure> {
+    let topic = user.topic("name", Operation::Describe)?;
     let name = topic.name.to_string();
-    let (part, shown) = Part::of(&visitor.fields, topic.partitions())?;
-    let wanted =
-        |spec| shown.iter().map(|(index, _)| ((name.clone(), *index), spec)).collect::<BTreeMap<_, _>>();
-    let wanted = [wanted(OffsetSpec::Earliest), wanted(OffsetSpec::Latest)];
-    // The metadata is worth showing while a leader does not answer.
-    let starts = visitor.admin().list_offsets(&wanted[0], false).await.unwrap_or_default();
-    let ends = visitor.admin().list_offsets(&wanted[1], false).await.unwrap_or_default();
-    let survey = visitor.console.surveys.latest().await;
-    let partitions = shown.into_iter().map(|(index, partition)| {
+    let (part, displayed) = Part::of(&user.fields, topic.partitions())?;
+    let offset_specs =
+        |spec| displayed.iter().map(|(index, _)| ((name.clone(), *index), spec)).collect::<BTreeMap<_, _>>();
+    let offset_specs = [offset_specs(OffsetSpec::Earliest), offset_specs(OffsetSpec::Latest)];
+    // Ignore errors: the metadata is still useful if a leader does not respond.
+    let starts = user.admin().list_offsets(&offset_specs[0], false).await.unwrap_or_default();
+    let ends = user.admin().list_offsets(&offset_specs[1], false).await.unwrap_or_default();
+    let stats = user.console.surveys.latest().await;
+    let partitions = displayed.into_iter().map(|(index, partition)| {
         let [start, end] =
             [&starts, &ends].map(|found| Some(found.get(&(name.clone(), index))?.as_ref().ok()?.offset.0));
-        let figures = survey.partition(topic.id, index.0).filter(|_| visitor.sees_cluster());
+        let entry = stats.partition(topic.id, index.0).filter(|_| user.sees_cluster());
         Partition {
             index: index.0,
             leader: (partition.leader != NodeId::NONE).then_some(partition.leader.0),
             replicas: partition.replicas.iter().map(|replica| replica.0).collect(),
             in_sync: partition.isr.iter().map(|replica| replica.0).collect(),
-            unavailable: unavailable::replicas(&visitor.image, partition, figures),
+            unavailable: unavailable::replicas(&user.image, partition, entry),
             start,
             end,
-            size_bytes: figures.and_then(|figures| figures.size_bytes()),
+            size_bytes: entry.and_then(|entry| entry.size_bytes()),
         }
     });
-    let readers = survey.groups.iter().filter_map(|(id, group)| {
+    let readers = stats.groups.iter().filter_map(|(id, group)| {
         let lag = group.of_topic(&topic.name)?.lag;
-        visitor.sees(Kind::Group, id).then(|| Reader { id: id.to_string(), lag })
+        user.sees(Kind::Group, id).then(|| Reader { id: id.to_string(), lag })
     });
     let mut groups: Vec<_> = readers.collect();
     groups.sort_by_key(|reader| std::cmp::Reverse(reader.lag));
     groups.truncate(ROWS_MAX);
-    let rates = survey
+    let rates = stats
         .topics
         .get(&topic.id)
-        .map(|figures| figures.rates.clone())
+        .map(|entry| entry.rates.clone())
         .filter(|rates| rates.highest() > 0.0);
-    let rate = rates.map(|points| Chart { title: "Records a second".to_owned(), unit: Unit::Number, points });
+    let rate = rates.map(|points| Chart { title: "Records per second".to_owned(), unit: Unit::Number, points });
     Ok(Topic { partitions: partitions.collect(), id: topic.id.to_string(), name, rate, part, groups })
 }
 
-/// The links between the pages of one topic.
+/// Renders the navigation links between the pages of one topic.
 pub(crate) fn pages(name: &str) -> Markup {
     html! {
         nav aria-label="This topic" {
@@ -144,7 +144,7 @@ impl Page for Topic {
             (table("Partitions", &columns, &partitions))
             (self.part.links(forms))
             @if !self.groups.is_empty() { (table("Groups with the largest lag", &["Id", "#Lag"], &groups)) }
-            (forms.post(&action("grow-topic"), "Add partitions", &forms.input("Partitions in all", "partitions", "")))
+            (forms.post(&action("grow-topic"), "Add partitions", &forms.input("Total partitions", "partitions", "")))
             (forms.post(&action("delete-topic"), "Delete the topic and its records", &crate::form::confirmation()))
         }
     }

@@ -1,4 +1,4 @@
-//! The list of topics: search and order, with size, rate and health.
+//! The page that lists topics with their size, write rate and health. The list can be searched and sorted.
 
 use std::cmp::Reverse;
 
@@ -28,34 +28,34 @@ struct Row {
     name: String,
     partitions: i32,
     replicas: i16,
-    /// Of one copy. Kafka shows sizes only to principals that may describe the cluster.
+    /// Size with one replica counted per partition. Kafka shows sizes only to principals that may describe the cluster.
     size_bytes: Option<u64>,
     records_per_second: Option<f64>,
-    /// Partitions without a leader, or without all their replicas.
+    /// Number of partitions that have no leader or have an out-of-sync replica.
     unhealthy: usize,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Topics, Failure> {
-    let survey = visitor.console.surveys.latest().await;
-    let sees_sizes = visitor.sees_cluster();
-    let size = |topic: &TopicImage| survey.topics.get(&topic.id).filter(|_| sees_sizes)?.size_bytes();
-    let rate = |topic: &TopicImage| survey.topics.get(&topic.id)?.rate;
+pub(crate) async fn show(user: Visitor) -> Result<Topics, Failure> {
+    let stats = user.console.surveys.latest().await;
+    let sees_sizes = user.sees_cluster();
+    let size = |topic: &TopicImage| stats.topics.get(&topic.id).filter(|_| sees_sizes)?.size_bytes();
+    let rate = |topic: &TopicImage| stats.topics.get(&topic.id)?.rate;
     let unhealthy =
         |topic: &TopicImage| topic.partitions().filter(|(_, partition)| !is_whole(partition)).count();
-    let is_found = visitor.fields.search();
-    let mut found: Vec<_> = visitor.topics().filter(|topic| is_found(&topic.name)).collect();
-    let sort = visitor.fields.choice("sort", &SORTS)?;
+    let matches_search = user.fields.search();
+    let mut found: Vec<_> = user.topics().filter(|topic| matches_search(&topic.name)).collect();
+    let sort = user.fields.choice("sort", &SORTS)?;
     found.sort_by_cached_key(|topic| {
         Reverse(match sort {
             "size" => size(topic),
-            // The bits of a positive number have its order.
+            // Non-negative floats have the same order as their bit patterns.
             "rate" => rate(topic).map(f64::to_bits),
             "partitions" => u64::try_from(topic.partition_count()).ok(),
             "health" => Some(unhealthy(topic) as u64),
             _ => None,
         })
     });
-    let (part, shown) = Part::of(&visitor.fields, found)?;
+    let (part, displayed) = Part::of(&user.fields, found)?;
     let row = |topic: &TopicImage| Row {
         name: topic.name.to_string(),
         partitions: topic.partition_count(),
@@ -64,7 +64,7 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Topics, Failure> {
         records_per_second: rate(topic),
         unhealthy: unhealthy(topic),
     };
-    Ok(Topics { part, age: survey.age(), topics: shown.into_iter().map(row).collect() })
+    Ok(Topics { part, age: stats.age(), topics: displayed.into_iter().map(row).collect() })
 }
 
 impl Page for Topics {
@@ -92,7 +92,7 @@ impl Page for Topics {
         html! {
             p { a href="create-topic" { "Create a topic" } }
             (forms.search("Part of the name", &SORTS))
-            (table("Topics", &["Name", "#Partitions", "#Replicas", "#Size", "#Records a second", "Health", "Content"], &rows))
+            (table("Topics", &["Name", "#Partitions", "#Replicas", "#Size", "#Records per second", "Health", "Content"], &rows))
             (self.part.links(forms))
             p { small { (self.age) } }
         }

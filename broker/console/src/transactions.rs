@@ -1,4 +1,4 @@
-//! Running transactions, oldest first: they hold `read_committed` consumers back.
+//! The page that lists open transactions, oldest first. Open transactions block `read_committed` consumers.
 
 use maud::{Markup, html};
 use milena_client::Refused;
@@ -35,17 +35,17 @@ struct Row {
     partitions: std::collections::BTreeMap<String, Vec<i32>>,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Transactions, Failure> {
+pub(crate) async fn show(user: Visitor) -> Result<Transactions, Failure> {
     let brokers: Vec<_> =
-        visitor.image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
+        user.image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     let mut all = Vec::new();
     for broker in brokers {
-        all.extend(running(&visitor, broker).await?);
+        all.extend(running(&user, broker).await?);
     }
     all.sort_by_key(|transaction| transaction.transaction_start_time_ms);
-    let (part, shown) = Part::of(&visitor.fields, all)?;
-    let rows = shown.into_iter().map(|it| {
-        let topics = it.topics.into_iter().filter(|topic| visitor.sees(Kind::Topic, &topic.topic));
+    let (part, displayed) = Part::of(&user.fields, all)?;
+    let rows = displayed.into_iter().map(|it| {
+        let topics = it.topics.into_iter().filter(|topic| user.sees(Kind::Topic, &topic.topic));
         Row {
             id: it.transactional_id.to_string(),
             state: it.transaction_state.to_string(),
@@ -59,16 +59,16 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Transactions, Failure> {
     Ok(Transactions { part, transactions: rows.collect() })
 }
 
-async fn running(visitor: &Visitor, coordinator: NodeId) -> Result<Vec<TransactionState>, Failure> {
-    let connection = visitor.admin().broker(coordinator).await?;
+async fn running(user: &Visitor, coordinator: NodeId) -> Result<Vec<TransactionState>, Failure> {
+    let connection = user.admin().broker(coordinator).await?;
     let request =
         ListTransactionsRequest { state_filters: RUNNING.map(Into::into).into(), ..Default::default() };
     let listed = connection.send(&request).await?;
     Refused::check(listed.error_code, None)?;
-    let is_found = visitor.fields.search();
+    let matches_search = user.fields.search();
     let mut transactional_ids: Vec<_> =
         listed.transaction_states.into_iter().map(|it| it.transactional_id).collect();
-    transactional_ids.retain(|id| is_found(id) && visitor.sees(Kind::TransactionalId, id));
+    transactional_ids.retain(|id| matches_search(id) && user.sees(Kind::TransactionalId, id));
     let mut described =
         connection.send(&DescribeTransactionsRequest { transactional_ids }).await?.transaction_states;
     described.retain(|it| RUNNING.contains(&&*it.transaction_state));

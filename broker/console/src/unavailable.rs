@@ -1,7 +1,7 @@
-//! Replicas that do not serve or cannot append, on any broker of the cluster.
+//! Finds the replicas, on any broker, that cannot serve reads or cannot append.
 //!
-//! The directory ids in the metadata show most of them. A replica on a full disk keeps its directory id while no other replica
-//! can lead, and so does one whose log cannot be created. The survey finds those.
+//! The directory ids in the metadata identify most of them. Two cases keep their directory id while no other replica can become
+//! leader: a replica on a full disk, and a replica whose log cannot be created. The cluster statistics identify those.
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage};
@@ -27,7 +27,7 @@ pub(crate) enum Reason {
 }
 
 impl UnavailableReplica {
-    /// A sentence about this broker's replicas of `partitions`.
+    /// Returns a sentence that describes the problem with this broker's replicas of `partitions`.
     pub(crate) fn describe(self, partitions: &str) -> String {
         let broker = self.broker;
         match self.reason {
@@ -55,17 +55,17 @@ impl UnavailableReplica {
     }
 }
 
-/// The unavailable replicas of a partition. `figures` is absent if the visitor may not describe the cluster.
+/// Returns the unavailable replicas of a partition. `stats` is `None` if the user may not describe the cluster.
 pub(crate) fn replicas(
     image: &MetadataImage,
     partition: &PartitionImage,
-    figures: Option<&PartitionFigures>,
+    stats: Option<&PartitionFigures>,
 ) -> Vec<UnavailableReplica> {
     let unavailable = |node: &NodeId| {
-        let reason = if figures.is_some_and(|figures| figures.on_full_disk.contains(node)) {
+        let reason = if stats.is_some_and(|stats| stats.on_full_disk.contains(node)) {
             Reason::DirectoryFull
         } else if image.broker(*node).is_none() || image.is_in_online_directory(partition, *node) {
-            figures?.leader_without_log.filter(|leader| leader == node).map(|_| Reason::Closed)?
+            stats?.leader_without_log.filter(|leader| leader == node).map(|_| Reason::Closed)?
         } else {
             match partition.directory(*node)? {
                 CLOSED => Reason::Closed,

@@ -1,4 +1,4 @@
-//! The sender of a request: a session, its rights, and the fields that it sent.
+//! The user who sent a request: their session, their permissions and the request fields.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::form::Forms;
 use crate::sessions::Session;
 use crate::{Console, Rights};
 
-/// Everything that a handler gets.
+/// The user and request context that every handler receives.
 pub(crate) struct Visitor {
     pub(crate) console: Arc<Console>,
     pub(crate) fields: Fields,
-    /// The metadata when the request came, whatever the visitor may see of it.
+    /// The metadata image at the time of the request. It is not filtered by the user's permissions.
     pub(crate) image: Arc<MetadataImage>,
     session: Session,
     rights: Option<Box<dyn Rights>>,
@@ -32,13 +32,13 @@ impl Visitor {
         let principal =
             session.user.as_deref().map_or_else(|| Principal::anonymous().clone(), Principal::user);
         let peer = *head.extensions.get::<SocketAddr>().expect("the server adds the address");
-        let (image, rights) = (console.view.image(), console.view.rights(principal, peer));
+        let (image, permissions) = (console.view.image(), console.view.rights(principal, peer));
         let fields = Fields::of(&head.uri);
         fields.check_lengths()?;
-        Ok(Self { console, fields, image, session, rights })
+        Ok(Self { console, fields, image, session, rights: permissions })
     }
 
-    /// A client that is logged in as the visitor.
+    /// Returns an admin client that is authenticated as this user.
     pub(crate) fn admin(&self) -> &Arc<Admin> {
         &self.session.admin
     }
@@ -49,12 +49,12 @@ impl Visitor {
         Forms { fields: self.fields.clone(), user: self.session.user.clone(), token }
     }
 
-    /// Whether the rules allow this, without a line in the audit log.
+    /// Returns true if the ACLs allow the operation. Does not write to the audit log.
     pub(crate) fn has(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
-        self.rights.as_ref().is_none_or(|rights| rights.sees(operation, kind, name))
+        self.rights.as_ref().is_none_or(|permissions| permissions.sees(operation, kind, name))
     }
 
-    /// Whether a list may show this resource.
+    /// Returns true if the user may describe the resource, so that a list may show it.
     pub(crate) fn sees(&self, kind: Kind, name: &ByteString) -> bool {
         self.has(Operation::Describe, kind, name)
     }
@@ -63,9 +63,9 @@ impl Visitor {
         self.sees(Kind::Cluster, &CLUSTER)
     }
 
-    /// Judges by the browser's address. The brokers see only the address of the console.
+    /// Fails unless the user is authorized. Checks the browser's address, because the brokers see only the console's address.
     pub(crate) fn require(&self, operation: Operation, kind: Kind, name: &str) -> Result<(), Failure> {
-        if self.rights.as_ref().is_none_or(|rights| rights.may(operation, kind, &name.into())) {
+        if self.rights.as_ref().is_none_or(|permissions| permissions.may(operation, kind, &name.into())) {
             return Ok(());
         }
         Err(Failure::forbidden(format!("You need the permission {operation:?} on {kind:?} {name}.")))
@@ -75,14 +75,14 @@ impl Visitor {
         self.require(operation, Kind::Cluster, &CLUSTER)
     }
 
-    /// The topic that a field names. Permission comes first, so that a hidden topic looks like a missing one.
+    /// Returns the topic named in `field`. Authorization is checked first, so the error does not reveal whether the topic exists.
     pub(crate) fn topic(&self, field: &str, operation: Operation) -> Result<&TopicImage, Failure> {
         let name: String = self.fields.required(field)?;
         self.require(operation, Kind::Topic, &name)?;
         self.image.topic(&name).ok_or_else(|| Failure::missing(format!("There is no topic {name}.")))
     }
 
-    /// The topics that the visitor may see, by name.
+    /// Returns the topics that the user may describe, sorted by name.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicImage> {
         self.image.topics().filter(|topic| self.sees(Kind::Topic, &topic.name))
     }

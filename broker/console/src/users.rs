@@ -1,4 +1,4 @@
-//! Users whose SCRAM passwords the cluster stores.
+//! The page that lists, sets and deletes the SCRAM credentials of users.
 
 use maud::{Markup, html};
 use milena_client::admin::PasswordChange;
@@ -29,12 +29,12 @@ struct Row {
     iterations: i32,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Users, Failure> {
-    visitor.require_cluster(Operation::Describe)?;
-    let is_found = visitor.fields.search();
-    let (part, shown) =
-        Part::of(&visitor.fields, visitor.image.credentials().filter(|it| is_found(&it.name)))?;
-    let rows = shown.into_iter().map(|it| Row {
+pub(crate) async fn show(user: Visitor) -> Result<Users, Failure> {
+    user.require_cluster(Operation::Describe)?;
+    let matches_search = user.fields.search();
+    let (part, displayed) =
+        Part::of(&user.fields, user.image.credentials().filter(|it| matches_search(&it.name)))?;
+    let rows = displayed.into_iter().map(|it| Row {
         name: it.name.to_string(),
         mechanism: Hash::from_code(it.mechanism).map_or("unknown", |hash| Mechanism::Scram(hash).name()),
         iterations: it.iterations,
@@ -42,30 +42,30 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Users, Failure> {
     Ok(Users { part, users: rows.collect() })
 }
 
-pub(crate) async fn set(visitor: Visitor) -> Result<Done, Failure> {
-    visitor.fields.required::<String>("password")?;
+pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
+    user.fields.required::<String>("password")?;
     let salted = |hash| {
-        PasswordChange::Set(SaltedPassword::new(hash, visitor.fields.exact("password"), ITERATIONS_MIN))
+        PasswordChange::Set(SaltedPassword::new(hash, user.fields.exact("password"), ITERATIONS_MIN))
     };
-    change(&visitor, visitor.fields.required("name")?, salted).await
+    change(&user, user.fields.required("name")?, salted).await
 }
 
-pub(crate) async fn delete(visitor: Visitor) -> Result<Done, Failure> {
-    change(&visitor, visitor.fields.exact("name").to_owned(), PasswordChange::Delete).await
+pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+    change(&user, user.fields.exact("name").to_owned(), PasswordChange::Delete).await
 }
 
 async fn change(
-    visitor: &Visitor,
+    console_user: &Visitor,
     user: String,
     change: impl FnOnce(Hash) -> PasswordChange,
 ) -> Result<Done, Failure> {
-    visitor.require_cluster(Operation::Alter)?;
-    let hash = if visitor.fields.choice("mechanism", &MECHANISMS)? == MECHANISMS[0] {
+    console_user.require_cluster(Operation::Alter)?;
+    let hash = if console_user.fields.choice("mechanism", &MECHANISMS)? == MECHANISMS[0] {
         Hash::Sha512
     } else {
         Hash::Sha256
     };
-    all_done(visitor.admin().alter_passwords(&[(user, change(hash))].into()).await?.into_values())?;
+    all_done(console_user.admin().alter_passwords(&[(user, change(hash))].into()).await?.into_values())?;
     Ok(Done { see: link("users", &[]) })
 }
 
@@ -81,7 +81,7 @@ impl Page for Users {
                     td { (it.name) }
                     td { (it.mechanism) }
                     (number(Some(it.iterations)))
-                    td { a href=(link("rules", &[("search", &format!("User:{}", it.name))])) { "Rules" } }
+                    td { a href=(link("rules", &[("search", &format!("User:{}", it.name))])) { "ACLs" } }
                     td { (forms.remove(&link("delete-user", &[("name", &it.name), ("mechanism", &it.mechanism)]))) }
                 }
             }

@@ -1,4 +1,4 @@
-//! What the broker hands to the console. No call waits for the network.
+//! The interface through which the console reads the broker's state. No method waits for the network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,56 +13,57 @@ use milena_protocol::{ByteString, FileSlice, Offset, PartitionIndex};
 
 /// The state of the broker that serves the console.
 pub trait View: Send + Sync {
-    /// The metadata of the cluster.
+    /// Returns the current cluster metadata.
     fn image(&self) -> Arc<MetadataImage>;
 
-    /// Name of the listener at which the console acts for its users.
+    /// Returns the name of the listener that the console connects to on behalf of its users.
     fn listener(&self) -> &str;
 
-    /// TLS toward that listener; `None` for plain text.
+    /// Returns the TLS settings for connecting to that listener, or `None` for plaintext.
     ///
     /// # Errors
-    /// If the listener's certificates cannot be used.
+    /// Fails if the listener's certificates cannot be used.
     fn tls(&self) -> Result<Option<Tls>, SecurityError>;
 
-    /// The logins of that listener; `None` if it asks for none.
+    /// Returns the SASL mechanisms of that listener, or `None` if it requires no authentication.
     fn mechanisms(&self) -> Option<Vec<Mechanism>>;
 
-    /// User and end of an access token that the listener accepts.
+    /// Returns the user and expiry time of an access token, or `None` if the listener does not accept the token.
     fn check_token(&self, token: &str) -> Option<AccessToken>;
 
-    /// Whether rules of access control have an effect.
+    /// Returns true if ACLs are enforced.
     fn has_authorizer(&self) -> bool;
 
-    /// The rights of a principal at the address `peer`; `None` if everything is allowed.
+    /// Returns the permissions of a principal that connects from `peer`, or `None` if everything is allowed.
     fn rights(&self, principal: Principal, peer: SocketAddr) -> Option<Box<dyn Rights>>;
 
-    /// `min.insync.replicas` of a topic.
+    /// Returns the `min.insync.replicas` of a topic.
     fn min_in_sync(&self, image: &MetadataImage, topic: &str) -> usize;
 
-    /// The batch with `offset`, or the next one, if it lies in a file of this broker and every consumer may see it.
+    /// Returns the batch that contains `offset`, or the next batch, if it is in a file on this broker and is visible to all
+    /// consumers.
     fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice>;
 
-    /// The records of the share partitions that this broker leads.
+    /// Returns the record counts of the share partitions that this broker leads.
     fn tallies(&self) -> Vec<(ShareKey, Tally)>;
 
-    /// The broker's counters.
+    /// Returns the current values of the broker's metrics.
     fn sample(&self) -> Sample;
 }
 
-/// The verdicts of the broker's authorizer about one principal.
+/// Authorization checks for one principal, decided by the broker's authorizer.
 pub trait Rights: Send + Sync {
-    /// Whether the principal may do this. The audit log gets the use or the denial.
+    /// Returns true if the principal may perform the operation, and records the decision in the audit log.
     fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool;
 
-    /// The same without a line in the log, to filter a list.
+    /// Returns true if the principal may perform the operation, without writing to the audit log. Used to filter lists.
     fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool;
 }
 
-/// Sums since the start of the broker, and two values of the moment.
+/// Broker metrics: counters since the broker started, and two gauges.
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
-    /// Requests that were answered.
+    /// Number of completed requests.
     pub requests: u64,
     /// Errors in responses.
     pub errors: u64,
@@ -70,14 +71,14 @@ pub struct Sample {
     pub received_bytes: u64,
     /// Bytes of responses.
     pub sent_bytes: u64,
-    /// Produce requests that were answered.
+    /// Number of completed Produce requests.
     pub produces: u64,
-    /// The time that they took.
+    /// Total time spent on those Produce requests.
     pub produce_seconds: f64,
-    /// Processor time of the process.
+    /// CPU time used by the process.
     pub processor_seconds: f64,
-    /// Resident memory at the moment.
+    /// Current resident memory.
     pub resident_bytes: i64,
-    /// Open connections at the moment.
+    /// Current number of open connections.
     pub connections: i64,
 }

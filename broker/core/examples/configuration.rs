@@ -1,4 +1,4 @@
-//! Prints the reference page of every key: `make docs`.
+//! Prints the reference page of all configuration keys. `make docs` runs it.
 
 use std::io::{self, Write as _};
 

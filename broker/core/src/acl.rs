@@ -1,10 +1,10 @@
-//! Access control: which rules there are, and what they allow.
+//! Stores the cluster's ACLs and authorizes requests against them.
 //!
-//! A rule is about resources of one kind: one by its name, all whose names begin alike, or all (`*`). One that covers a request
-//! and denies it decides; else one that allows it does. What no rule allows is denied, unless nothing covers the resource at
-//! all and the configuration says that everybody may then.
+//! An ACL applies to resources of one type. It matches a literal name, a name prefix, or all names (`*`). A matching Deny ACL
+//! takes precedence over a matching Allow ACL. A request that no ACL allows is denied, unless the resource has no ACLs at all and
+//! `allow.everyone.if.no.acl.found` is true.
 //!
-//! Rules are found by principal, kind and name, so that the cost does not grow with their number.
+//! ACLs are indexed by principal, resource type and name, so the cost of a lookup does not grow with the number of ACLs.
 //!
 //! Source: `StandardAuthorizerData` of Apache Kafka.
 
@@ -19,17 +19,17 @@ pub mod text;
 use resource_index::Places;
 pub use text::RuleText;
 
-/// Everybody.
+/// The principal that matches all users.
 const EVERYBODY: ByteString = ByteString::from_static("User:*");
-/// Every name, and every host.
+/// The wildcard that matches any resource name or host.
 const ANY: &str = "*";
-/// Kafka's numbers of permissions, patterns, and of the operation that stands for all.
+/// Kafka's codes for the Deny permission, the literal and prefixed pattern types, and the All operation.
 const DENY: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 
-/// What is done to a resource, by Kafka's numbers.
+/// An operation on a resource. The values are Kafka's `AclOperation` codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 #[allow(missing_docs, reason = "named as Kafka's operations")]
@@ -49,7 +49,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Every operation.
+    /// All operations.
     pub const EVERY: [Self; 12] = [
         Self::Read,
         Self::Write,
@@ -65,23 +65,24 @@ impl Operation {
         Self::DescribeTokens,
     ];
 
-    /// Whether a rule about `rule` speaks of this operation. Permission to change something implies that to see it.
-    fn is_allowed_by(self, rule: i8) -> bool {
+    /// Returns true if an Allow ACL for the given operation code permits this operation. Read, Write, Delete and Alter imply
+    /// Describe, and AlterConfigs implies DescribeConfigs.
+    fn is_allowed_by(self, acl_operation: i8) -> bool {
         use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         let implied: &[Self] = match self {
             Describe => &[Read, Write, Delete, Alter],
             DescribeConfigs => &[AlterConfigs],
             _ => &[],
         };
-        self.is_denied_by(rule) || implied.iter().any(|operation| *operation as i8 == rule)
+        self.is_denied_by(acl_operation) || implied.iter().any(|operation| *operation as i8 == acl_operation)
     }
 
-    fn is_denied_by(self, rule: i8) -> bool {
-        rule == self as i8 || rule == ALL
+    fn is_denied_by(self, acl_operation: i8) -> bool {
+        acl_operation == self as i8 || acl_operation == ALL
     }
 }
 
-/// What rules are about, by Kafka's numbers.
+/// A resource type. The values are Kafka's `ResourceType` codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 #[allow(missing_docs, reason = "named as Kafka's resources")]
@@ -94,21 +95,21 @@ pub enum Kind {
     User = 7,
 }
 
-/// The name that the cluster has as a resource.
+/// The name of the cluster resource in ACLs.
 pub const CLUSTER: ByteString = ByteString::from_static("kafka-cluster");
 
-/// What the rules say of a request.
+/// The result of checking a request against the ACLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// A rule allows it.
+    /// An ACL allows the request.
     Allowed,
-    /// A rule denies it, or there are rules and none allows it.
+    /// An ACL denies the request, or the resource has ACLs and none of them allows the request.
     Denied,
-    /// No rule is about the resource.
+    /// The resource has no ACLs.
     Unruled,
 }
 
-/// Where a rule is found.
+/// The index key of an ACL: its principal and resource pattern.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     principal: ByteString,
@@ -128,7 +129,7 @@ struct Rule {
 enum Host {
     Any,
     Address(IpAddr),
-    /// What is no address is nobody's.
+    /// A host that is not an IP address. It matches no client.
     Other(ByteString),
 }
 
@@ -158,32 +159,32 @@ impl Host {
     }
 }
 
-/// The rules of the cluster. Cloning shares them.
+/// The ACLs of the cluster. Clones share the data.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Rules {
     by_place: Places<Vec<Rule>>,
-    /// How many there are for each resource, whoever they are about. The principal is empty.
+    /// The number of ACLs per resource pattern, summed over all principals. The keys have an empty principal.
     by_resource: Places<usize>,
 }
 
 impl Rules {
     pub(crate) fn add(&mut self, record: &AccessControlEntryRecord) {
-        let (place, rule) = place_and_rule(record);
-        self.by_resource.change(&of_everybody(&place), |count| *count += 1);
-        self.by_place.change(&place, |rules| rules.push(rule));
+        let (acl_key, acl) = place_and_rule(record);
+        self.by_resource.change(&of_everybody(&acl_key), |count| *count += 1);
+        self.by_place.change(&acl_key, |acls| acls.push(acl));
     }
 
     pub(crate) fn remove(&mut self, record: &AccessControlEntryRecord) {
-        let (place, rule) = place_and_rule(record);
-        self.by_resource.change(&of_everybody(&place), |count| *count = count.saturating_sub(1));
-        self.by_place.change(&place, |rules| {
-            if let Some(at) = rules.iter().position(|known| *known == rule) {
-                rules.swap_remove(at);
+        let (acl_key, acl) = place_and_rule(record);
+        self.by_resource.change(&of_everybody(&acl_key), |count| *count = count.saturating_sub(1));
+        self.by_place.change(&acl_key, |acls| {
+            if let Some(at) = acls.iter().position(|known| *known == acl) {
+                acls.swap_remove(at);
             }
         });
     }
 
-    /// Judges what `principal` (such as `User:alice`) does from `address`.
+    /// Checks whether `principal` (such as `User:alice`), connected from `address`, may perform `operation` on the resource.
     pub fn judge(
         &self,
         (principal, address): (&ByteString, IpAddr),
@@ -193,12 +194,12 @@ impl Rules {
         let address = address.to_canonical();
         let mut is_allowed = false;
         for principal in [principal, &EVERYBODY] {
-            for (_, rules) in self.by_place.covering(principal, kind, name) {
-                for rule in rules.iter().filter(|rule| rule.host.is(address)) {
-                    if rule.permission == DENY && operation.is_denied_by(rule.operation) {
+            for (_, acls) in self.by_place.covering(principal, kind, name) {
+                for acl in acls.iter().filter(|acl| acl.host.is(address)) {
+                    if acl.permission == DENY && operation.is_denied_by(acl.operation) {
                         return Verdict::Denied;
                     }
-                    is_allowed |= rule.permission != DENY && operation.is_allowed_by(rule.operation);
+                    is_allowed |= acl.permission != DENY && operation.is_allowed_by(acl.operation);
                 }
             }
         }
@@ -211,7 +212,8 @@ impl Rules {
         }
     }
 
-    /// The rule by which [`Rules::judge`] denies this, if there is one: what no rule allows is denied by none.
+    /// Returns the Deny ACL that matches the request, as text. Returns `None` if no Deny ACL matches, even if the request is
+    /// denied because no ACL allows it.
     pub fn denied_by(
         &self,
         (principal, address): (&ByteString, IpAddr),
@@ -219,17 +221,17 @@ impl Rules {
         (kind, name): (Kind, &ByteString),
     ) -> Option<String> {
         let address = address.to_canonical();
-        let denies = |rule: &&Rule| {
-            rule.permission == DENY && operation.is_denied_by(rule.operation) && rule.host.is(address)
+        let denies = |acl: &&Rule| {
+            acl.permission == DENY && operation.is_denied_by(acl.operation) && acl.host.is(address)
         };
         [principal, &EVERYBODY].into_iter().find_map(|principal| {
-            let mut places = self.by_place.covering(principal, kind, name);
-            places.find_map(|(place, rules)| Some(place.text(rules.iter().find(denies)?)))
+            let mut entries = self.by_place.covering(principal, kind, name);
+            entries.find_map(|(acl_key, acls)| Some(acl_key.text(acls.iter().find(denies)?)))
         })
     }
 
-    /// Whether there is any resource of a kind to which `principal` may do this: a rule allows it, and none takes all of that
-    /// back.
+    /// Returns true if `principal` may perform `operation` on at least one resource of type `kind`. This requires an Allow ACL
+    /// whose resource pattern is not fully covered by a Deny ACL.
     pub fn allows_any(
         &self,
         (principal, address): (&ByteString, IpAddr),
@@ -237,31 +239,31 @@ impl Rules {
         kind: Kind,
     ) -> bool {
         let address = address.to_canonical();
-        let has = |rules: &[Rule], is_denial: bool| {
-            rules.iter().any(|rule| {
-                let speaks = match is_denial {
-                    true => operation.is_denied_by(rule.operation),
-                    false => operation.is_allowed_by(rule.operation),
+        let has = |acls: &[Rule], is_denial: bool| {
+            acls.iter().any(|acl| {
+                let applies = match is_denial {
+                    true => operation.is_denied_by(acl.operation),
+                    false => operation.is_allowed_by(acl.operation),
                 };
-                (rule.permission == DENY) == is_denial && speaks && rule.host.is(address)
+                (acl.permission == DENY) == is_denial && applies && acl.host.is(address)
             })
         };
-        let rules = || self.by_place.all(principal, kind).chain(self.by_place.all(&EVERYBODY, kind));
-        rules().filter(|(_, of_place)| has(of_place, false)).any(|(allowed, _)| {
-            !rules().any(|(denied, of_place)| has(of_place, true) && denied.covers_all_of(allowed))
+        let acls = || self.by_place.all(principal, kind).chain(self.by_place.all(&EVERYBODY, kind));
+        acls().filter(|(_, entries)| has(entries, false)).any(|(allowed, _)| {
+            !acls().any(|(denied, entries)| has(entries, true) && denied.covers_all_of(allowed))
         })
     }
 }
 
 impl Place {
-    fn text(&self, rule: &Rule) -> String {
+    fn text(&self, acl: &Rule) -> String {
         let Self { principal, kind, pattern, name } = self;
-        let (permission, operation) = (rule.permission, rule.operation);
-        let host = &rule.host.text();
+        let (permission, operation) = (acl.permission, acl.operation);
+        let host = &acl.host.text();
         RuleText { permission, principal, host, operation, kind: *kind, pattern: *pattern, name }.to_string()
     }
 
-    /// Whether every resource that `other` is about is one of these.
+    /// Returns true if this pattern matches every resource that `other` matches.
     fn covers_all_of(&self, other: &Self) -> bool {
         match self.pattern {
             LITERAL => *self.name == *ANY || (other.pattern == LITERAL && self.name == other.name),
@@ -271,18 +273,18 @@ impl Place {
 }
 
 fn place_and_rule(record: &AccessControlEntryRecord) -> (Place, Rule) {
-    let place = Place {
+    let acl_key = Place {
         principal: record.principal.clone(),
         kind: record.resource_type,
         pattern: record.pattern_type,
         name: record.resource_name.clone(),
     };
     let (operation, permission) = (record.operation, record.permission_type);
-    (place, Rule { operation, permission, host: Host::new(&record.host) })
+    (acl_key, Rule { operation, permission, host: Host::new(&record.host) })
 }
 
-fn of_everybody(place: &Place) -> Place {
-    Place { principal: ByteString::new(), ..place.clone() }
+fn of_everybody(acl_key: &Place) -> Place {
+    Place { principal: ByteString::new(), ..acl_key.clone() }
 }
 
 #[cfg(test)]

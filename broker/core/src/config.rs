@@ -1,8 +1,8 @@
 //! The typed registry of every configuration key of Apache Kafka 4.3: broker, topic, group and client-metrics keys.
 //!
 //! Each key is one row of a table: name, type, default, validator, how it may be updated, importance, documentation.
-//! Everything that reads, checks or describes a configuration goes through the row. Values stay text, as on the wire
-//! and in the metadata log; typed getters parse them. Messages of [`ConfigError`] are the ones tools of Kafka print.
+//! All code that reads, validates or describes a configuration uses these rows. Values are stored as text, as on the wire and in
+//! the metadata log, and typed getters parse them. [`ConfigError`] messages match those that Kafka's tools print.
 //!
 //! Source: `KafkaConfig`, `LogConfig`, `GroupConfig`, `ClientMetricsConfigs` of Apache Kafka 4.3.1 (names, types,
 //! defaults, bounds); the documentation is our own.
@@ -29,11 +29,11 @@ pub use parse::{Value, list};
 pub use properties::Properties;
 pub use protocol::SecurityProtocol;
 
-/// The type of a value, as DescribeConfigs names it.
+/// The type of a configuration value, as reported by DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Type {
-    /// `true` or `false`, in any case.
+    /// `true` or `false`, case-insensitive.
     Boolean = 1,
     /// Text, trimmed.
     String = 2,
@@ -47,9 +47,9 @@ pub enum Type {
     Double = 6,
     /// Comma-separated text.
     List = 7,
-    /// The name of a Java class. Kept, never loaded.
+    /// A Java class name. The broker stores the name but never loads the class.
     Class = 8,
-    /// Text that is never shown.
+    /// Sensitive text that is never displayed.
     Password = 9,
 }
 
@@ -70,30 +70,30 @@ impl Type {
     }
 }
 
-/// What a value must satisfy beside its type. Bounds are inclusive.
+/// A constraint on a value in addition to its type. Bounds are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Valid {
-    /// Every value of the type.
+    /// Any value of the type.
     Any,
-    /// A number of at least this.
+    /// An integer with this minimum.
     AtLeast(i64),
-    /// A number between the two.
+    /// An integer between this minimum and maximum.
     Between(i64, i64),
-    /// A real number between the two.
+    /// A floating-point number between this minimum and maximum.
     Ratio(f64, f64),
     /// 1 to 9, or -1 for the codec's default.
     GzipLevel,
-    /// A number other than 0; one below is no limit.
+    /// Any integer except 0. A negative value means no limit.
     AtLeastOneOrNoLimit,
     /// One of these words.
     OneOf(&'static [&'static str]),
-    /// One of these words in any case.
+    /// One of these words, case-insensitive.
     OneOfIgnoringCase(&'static [&'static str]),
-    /// Entries from these words; duplicates collapse; may be empty.
+    /// A list of these words, which may be empty. Duplicates are removed.
     Entries(&'static [&'static str]),
-    /// Entries from these words, at least one; duplicates collapse.
+    /// A non-empty list of these words. Duplicates are removed.
     SomeEntries(&'static [&'static str]),
-    /// At least one entry; duplicates collapse.
+    /// Any non-empty list. Duplicates are removed.
     SomeEntry,
     /// At least one character.
     NonEmpty,
@@ -114,39 +114,39 @@ pub enum Update {
     ClusterWide,
 }
 
-/// How much attention a key deserves.
+/// The importance of a key in the documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Importance {
-    /// Most people look at it.
+    /// Most users should review the key.
     High,
-    /// Some people tune it.
+    /// Some users tune the key.
     Medium,
-    /// Hardly anybody needs it.
+    /// The key rarely needs to be changed.
     Low,
 }
 
 /// One row of the registry.
 #[derive(Debug, PartialEq)]
 pub struct Key {
-    /// The name: `num.partitions`.
+    /// The key name, such as `num.partitions`.
     pub name: &'static str,
     /// The type of its values.
     pub value_type: Type,
-    /// The value when nothing is set; `None` where Kafka has none either.
+    /// The default value. `None` if the key has no default in Kafka.
     pub default: Option<&'static str>,
-    /// What values must satisfy.
+    /// The constraint on values.
     pub valid: Valid,
-    /// When it may change.
+    /// Whether and how the key can be updated at runtime.
     pub update: Update,
-    /// How much attention it deserves.
+    /// The importance of the key in the documentation.
     pub importance: Importance,
-    /// Whether DescribeConfigs hides it.
+    /// Whether DescribeConfigs hides the key.
     pub internal: bool,
-    /// What it does, in a sentence.
+    /// A one-sentence description of the key.
     pub documentation: &'static str,
 }
 
-/// A number as Java prints it, which begins with powers of ten early.
+/// Formats a number as Java does, with scientific notation below 0.001 and from 10^7 upwards.
 fn java_double(number: f64) -> String {
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) || !number.is_finite() {
         return format!("{number:?}");
@@ -156,7 +156,7 @@ fn java_double(number: f64) -> String {
 }
 
 impl Key {
-    /// A value as Apache Kafka shows it: parsed and printed again. What does not parse stays as it is.
+    /// Returns the value as Apache Kafka displays it: parsed and formatted again. Invalid text is returned unchanged.
     pub fn shown(&self, text: &str) -> String {
         match self.parse(text) {
             Ok(Value::Boolean(flag)) => flag.to_string(),
@@ -173,7 +173,7 @@ impl Key {
         self.value_type == Type::Password
     }
 
-    /// Whether it may change while a broker runs.
+    /// Returns true if the key can be updated while a broker runs.
     pub fn is_dynamic(&self) -> bool {
         self.update != Update::ReadOnly
     }
@@ -183,14 +183,14 @@ impl Key {
         parse::parse(self, text)
     }
 
-    /// Parses and validates what is set while a broker runs. It refuses what would lock out everybody who could take it
-    /// back, as Apache Kafka does.
+    /// Parses and validates a dynamic update. Like Apache Kafka, it rejects a value that would lock out every client that could
+    /// revert the update.
     pub fn parse_change(&self, text: &str) -> Result<Value, ConfigError> {
         parse::parse_change(self, text)
     }
 }
 
-/// Why a value or a set of values was refused: the key, the value and what it may be.
+/// An invalid configuration. The message names the key, the value and the allowed values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError(pub String);
 

@@ -1,7 +1,8 @@
-//! The active controller: decides on every change of cluster metadata.
+//! The active controller, which decides every change to the cluster metadata.
 //!
-//! A [`Machine`]: `handle` answers with records and replies and changes nothing; the records come back through
-//! `replay` once they are in the metadata log. It starts from the image of whoever was controller before.
+//! The controller is a [`Machine`]: `handle` returns records and replies without changing the metadata. The records are applied
+//! through `replay` after they are appended to the metadata log. A new controller starts from the image that the previous
+//! controller left.
 //!
 //! | request | records |
 //! |---|---|
@@ -9,23 +10,22 @@
 //! | DeleteTopics | RemoveTopicRecord |
 //! | CreatePartitions | PartitionRecord |
 //! | IncrementalAlterConfigs | ConfigRecord |
-//! | AlterConfigs | ConfigRecord, of values that the request leaves out too |
+//! | AlterConfigs | ConfigRecord, also to delete the values that the request omits |
 //! | UpdateFeatures | FeatureLevelRecord |
 //! | AllocateProducerIds | ProducerIdsRecord |
 //! | RegisterController | RegisterControllerRecord |
-//! | BrokerRegistration | PartitionChangeRecord of what the former incarnation was in sync with, RegisterBrokerRecord |
-//! | BrokerHeartbeat, ProcessGone, silence | BrokerRegistrationChangeRecord, PartitionChangeRecord of whom it concerns |
+//! | BrokerRegistration | PartitionChangeRecord for each ISR of the previous incarnation, RegisterBrokerRecord |
+//! | BrokerHeartbeat, ProcessGone, session timeout | BrokerRegistrationChangeRecord, PartitionChangeRecord per affected partition |
 //! | UnregisterBroker | PartitionChangeRecord, UnregisterBrokerRecord |
 //! | AlterPartition, AssignReplicasToDirs | PartitionChangeRecord |
 //! | AlterPartitionReassignments, ElectLeaders | PartitionChangeRecord |
 //! | CreateAcls, DeleteAcls | AccessControlEntryRecord, RemoveAccessControlEntryRecord |
 //! | AlterUserScramCredentials | UserScramCredentialRecord, RemoveUserScramCredentialRecord |
 //! | AlterClientQuotas | ClientQuotaRecord |
-//! | CreateToken, RenewToken, ExpireToken, time | DelegationTokenRecord, RemoveDelegationTokenRecord |
+//! | CreateToken, RenewToken, ExpireToken, token expiry | DelegationTokenRecord, RemoveDelegationTokenRecord |
 //!
-//! A topic of a request is refused by itself; the others of the request go on. Source: KIP-500, KIP-631; the
-//! `ReplicationControlManager`, `ConfigurationControlManager` and `ClusterControlManager` of Apache Kafka for the order
-//! of checks and the messages.
+//! Each topic in a request succeeds or fails independently. Source: KIP-500, KIP-631; the `ReplicationControlManager`,
+//! `ConfigurationControlManager` and `ClusterControlManager` of Apache Kafka for the order of checks and the messages.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -82,14 +82,14 @@ pub use request::{
 pub use settings::Settings;
 pub use topic_names::TopicNames;
 
-/// Most records that one request of a client may cause.
+/// The maximum number of records that one client request may generate.
 pub const RECORDS_PER_REQUEST_MAX: usize = 10_000;
-/// Most records of one batch; a larger change is a metadata transaction, which may be split into batches.
+/// The maximum number of records in one batch. A larger change becomes a metadata transaction, which may span batches.
 pub const RECORDS_PER_BATCH_MAX: usize = 10_000;
-/// Most bytes of the records of one batch, as above. Replicas refuse batches beyond 8 MiB, and what was decided before may
-/// share the batch.
+/// The maximum size of the records in one batch. A larger change becomes a metadata transaction. Replicas reject batches above 8
+/// MiB, and records of earlier decisions may share the batch.
 pub const BYTES_PER_BATCH_MAX: usize = 4 << 20;
-/// Producer ids that a broker gets at a time.
+/// The number of producer ids that are allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
 /// The state machine of the active controller.
@@ -100,9 +100,9 @@ pub struct Controller {
     sessions: Sessions,
     rounds: Rounds,
     mutations: Mutations,
-    /// Brokers that registered and are fenced still, some of them in sync.
+    /// Brokers that have registered but are still fenced. Some of them may still be in an ISR.
     returning: BTreeSet<NodeId>,
-    /// When expired delegation tokens are looked for.
+    /// The time of the next check for expired delegation tokens.
     tokens_swept_next: Timestamp,
     /// When the last record was written.
     written: Timestamp,
@@ -110,8 +110,8 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller that becomes active `now` and goes on from `image`: every unfenced broker has a fresh session. `seed`
-    /// feeds topic ids and placement.
+    /// Creates a controller that becomes active at `now` and continues from `image`. Every unfenced broker gets a new session.
+    /// `seed` seeds the generator for topic ids and replica placement.
     pub fn new(settings: Settings, image: MetadataImage, now: Timestamp, seed: u128) -> Self {
         let sessions = Sessions::new(settings.session_timeout_ms(), &image, now);
         let rounds = Self::first_rounds(&settings, now);
@@ -132,29 +132,30 @@ impl Controller {
         }
     }
 
-    /// Moves over a batch that holds no metadata record, such as a control batch.
+    /// Skips a batch that contains no metadata records, such as a control batch.
     pub fn skip_to(&mut self, next_offset: Offset) {
         self.image.skip_to(next_offset);
     }
 
-    /// Learns who the voters of the quorum are now, and the level of `kraft.version`.
+    /// Updates the current voters of the quorum and the level of `kraft.version`.
     pub fn set_quorum(&mut self, voters: BTreeSet<NodeId>, kraft_version: i16) {
         self.settings.voters = voters;
         self.settings.kraft_version = kraft_version;
         self.settings.kraft_version_max = kraft_version;
     }
 
-    /// Learns the highest level of `kraft.version` that every voter is known to know.
+    /// Sets the highest level of `kraft.version` that all voters are known to support.
     pub fn set_kraft_version_max(&mut self, level: i16) {
         self.settings.kraft_version_max = level.max(self.settings.kraft_version);
     }
 
-    /// Learns whether nobody else fetches the metadata log. Others are told the time by a record now and then.
+    /// Records whether this node is the only reader of the metadata log. If other nodes fetch the log, the controller
+    /// periodically writes a no-op record, which gives them its current time.
     pub fn set_alone(&mut self, is_alone: bool) {
         self.settings.is_alone = is_alone;
     }
 
-    /// The metadata that decisions are based on, uncommitted changes included.
+    /// Returns the metadata that decisions are based on, including uncommitted changes.
     pub fn image(&self) -> &MetadataImage {
         &self.image
     }
@@ -167,23 +168,24 @@ impl Controller {
         View { image, settings: &self.settings }
     }
 
-    /// The image as it will be once `records` are replayed.
+    /// Returns the image that results from replaying `records`.
     fn image_after(&self, records: &[MetadataRecord]) -> MetadataImage {
         let mut image = self.image.clone();
         for record in records {
             let offset = image.next_offset();
-            image.replay(offset, record).expect("the controller replays what it decided itself");
+            image.replay(offset, record).expect("the controller's own records are valid");
         }
         image
     }
 
-    /// Where `last` will stand once it is added to `records`.
+    /// Returns the offset that `last` will have if it is appended after `records`.
     fn offset_after(&self, records: &[MetadataRecord], last: &MetadataRecord) -> i64 {
         let begun = usize::from(is_large(records.iter().chain([last])));
         self.image.next_offset().0 + i64::try_from(records.len() + begun).unwrap_or(i64::MAX)
     }
 
-    /// Where the last of `records` will stand, or the last that is there.
+    /// Returns the offset that the last of `records` will have. If `records` is empty, returns the offset of the last existing
+    /// record.
     fn last_offset(&self, records: &[MetadataRecord]) -> Offset {
         let bounds = if is_large(records.iter()) { 2 } else { 0 };
         self.image.next_offset() + (i64::try_from(records.len() + bounds).unwrap_or(i64::MAX) - 1)
@@ -279,7 +281,7 @@ impl Machine for Controller {
 
     fn replay(&mut self, record: &MetadataRecord) {
         let offset = self.image.next_offset();
-        self.image.replay(offset, record).expect("the controller replays what it decided itself");
+        self.image.replay(offset, record).expect("the controller's own records are valid");
         self.sessions.replay(offset, record);
         if matches!(record, MetadataRecord::ClientQuotaRecord(_)) {
             self.mutations.forget_limits();
@@ -301,7 +303,7 @@ impl Machine for Controller {
         if late_ms > self.settings.session_timeout_ms() / 2 {
             self.sessions.renew(now);
         }
-        // One at a time: each looks at what the one before has changed.
+        // Only one task may produce records per call, because each must see the changes of the previous one.
         let mut records = self.fence_silent(now);
         self.dismiss_returning(&mut records);
         for round in [Self::balance, Self::elect_unclean, Self::sweep_tokens] {
@@ -316,14 +318,14 @@ impl Machine for Controller {
     }
 }
 
-/// Whether records do not fit one batch.
+/// Returns true if the records do not fit into one batch.
 fn is_large<'a>(records: impl Iterator<Item = &'a MetadataRecord>) -> bool {
     let (count, bytes) =
         records.fold((0, 0), |(count, bytes), record| (count + 1, bytes + record.to_bytes().len()));
     count > RECORDS_PER_BATCH_MAX || bytes > BYTES_PER_BATCH_MAX
 }
 
-/// Records that happen together, or not at all: what does not fit one batch is a metadata transaction (KIP-868).
+/// Makes the records atomic. If they do not fit into one batch, wraps them in a metadata transaction (KIP-868).
 fn at_once(records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
     if !is_large(records.iter()) {
         return records;
@@ -333,7 +335,7 @@ fn at_once(records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
     [begin.into()].into_iter().chain(records).chain([end.into()]).collect()
 }
 
-/// Records and the reply they go with.
+/// The records that a request generates, and its reply.
 type Decision = (Vec<MetadataRecord>, ControllerReply);
 
 #[cfg(test)]

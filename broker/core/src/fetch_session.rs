@@ -1,29 +1,35 @@
-//! Fetch sessions: a reader names its partitions once, and then only what changes, both ways (KIP-227).
+//! Incremental fetch sessions (KIP-227). A client lists its partitions once. After that, requests and responses contain only what
+//! has changed.
 //!
-//! A Fetch handler calls [`Sessions::begin`], reads the partitions of the [`Turn`] in their order, perhaps waits, and
-//! lets [`Sessions::finish`] decide what of it the answer tells. Epochs and transitions:
+//! A Fetch handler calls [`Sessions::begin`], reads the partitions of the [`Turn`] in order, optionally waits, and calls
+//! [`Sessions::finish`] to decide which partitions the response includes. Epochs and transitions:
 //!
 //! | request | session | outcome |
 //! |---|---|---|
-//! | epoch -1 | any named one is closed | everything, without a session |
-//! | epoch 0 | any named one is closed | everything; a new session where there is room, else id 0 |
+//! | epoch -1 | closed, if the request names one | full response, without a session |
+//! | epoch 0 | closed, if the request names one | full response; a new session if there is room, else id 0 |
 //! | other epoch | unknown | FETCH_SESSION_ID_NOT_FOUND |
-//! | other epoch | another epoch is due | INVALID_FETCH_SESSION_EPOCH; the session stays as it is |
-//! | due epoch, topics by name and the session's by id, or the reverse | kept | FETCH_SESSION_TOPIC_ID_ERROR |
-//! | due epoch, no partition is left | closed | what the request names, without a session |
-//! | due epoch | goes on to the next epoch | what changed |
+//! | other epoch | expects a different epoch | INVALID_FETCH_SESSION_EPOCH; the session is unchanged |
+//! | expected epoch, but switches between topic names and ids | kept | FETCH_SESSION_TOPIC_ID_ERROR |
+//! | expected epoch, no partitions remain | closed | the partitions in the request, without a session |
+//! | expected epoch | advances to the next epoch | only the partitions that changed |
 //!
-//! The epoch moves when a request begins. A request whose session has moved on when it finishes, because a duplicate or
-//! a pipelined one came meanwhile, gets INVALID_FETCH_SESSION_EPOCH and changes nothing. After `i32::MAX` comes epoch 1.
+//! The epoch advances when a request begins. If a duplicate or pipelined request advances it again before the first request
+//! finishes, the first request gets INVALID_FETCH_SESSION_EPOCH and changes nothing. The epoch wraps from `i32::MAX` to 1.
 //!
-//! A full cache makes room by dropping, in this order: a session unused for [`EVICTION_MS`]; for a follower, the
-//! smallest of a consumer, or else the smallest old one of a follower if that is smaller; for a consumer, the smallest old
-//! one of a consumer if that is smaller. Old means that it lived longer than [`EVICTION_MS`] when last used. The cache is
-//! full when it has no free slot or holds [`PARTITIONS_MAX`] partitions. A session unused for ten minutes always expires.
+//! The cache is full if it has no free slot or holds [`PARTITIONS_MAX`] partitions. It then evicts, in this order:
 //!
-//! Differs from Kafka's `FetchSessionCache`: one cache instead of eight shards, so that few slots serve as many
-//! sessions; [`PARTITIONS_MAX`] bounds memory, which Kafka leaves open. A high watermark is told again to a reader that
-//! was redirected, or asks in another leader epoch: it has ignored the answer before.
+//! 1. A session that was unused for [`EVICTION_MS`].
+//! 2. For a new follower session: the smallest consumer session, or else the smallest old follower session if that is smaller
+//!    than the new one.
+//! 3. For a new consumer session: the smallest old consumer session if that is smaller than the new one.
+//!
+//! A session is old if its age exceeded [`EVICTION_MS`] when it was last used. A session that is unused for ten minutes always
+//! expires.
+//!
+//! Differences from Kafka's `FetchSessionCache`: there is one cache instead of eight shards, so that even a small number of slots
+//! can be fully used. [`PARTITIONS_MAX`] bounds memory, which Kafka does not. The high watermark is sent again to a client that
+//! was redirected or that fetches with a different leader epoch, because that client ignored the previous response.
 
 use std::collections::HashMap;
 
@@ -40,58 +46,60 @@ use cache::Cache;
 pub use cache::EVICTION_MS;
 use partitions::CachedPartitions;
 
-/// Partitions that all sessions together may hold. A new session evicts others to fit; one that grows beyond it is closed.
+/// The maximum number of partitions in all sessions. A new session evicts others to fit. An existing session that exceeds the
+/// limit is closed.
 pub const PARTITIONS_MAX: usize = 1_000_000;
-/// Longer names are no topic's, and are not remembered.
+/// The maximum length of a topic name. Longer names are invalid and are not cached.
 const TOPIC_NAME_BYTES_MAX: usize = 249;
-/// The id that says that there is no session.
+/// The session id that means no session.
 const SESSION_NONE: i32 = 0;
 const EPOCH_INITIAL: i32 = 0;
 const EPOCH_FINAL: i32 = -1;
 
-/// A partition as a request names it: by name (the id is nil) up to version 12, by id (the name is empty) from 13 on.
+/// Identifies a partition in a request: by topic name (with a nil id) up to version 12, by topic id (with an empty name) from
+/// version 13.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionKey {
     /// The topic's name, or empty.
     pub topic: ByteString,
     /// The topic's id, or nil.
     pub topic_id: TopicId,
-    /// Its number in the topic.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
-/// What is asked of one partition.
+/// A partition to read, with its fetch parameters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Wanted {
-    /// Which partition.
+    /// The partition.
     pub key: PartitionKey,
-    /// The topic's name as it was when the id was first known; `None` while it is unknown.
+    /// The topic name, resolved once and then cached. `None` while the topic id is unknown.
     pub name: Option<ByteString>,
-    /// Where to read and how much.
+    /// The fetch offset and size limit.
     pub asked: FetchPartition,
 }
 
 /// The part of a Fetch request that concerns its session.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SessionRequest {
-    /// The session, or 0.
+    /// The session id, or 0.
     pub session_id: i32,
-    /// The epoch the client counts.
+    /// The session epoch that the client sent.
     pub epoch: i32,
     /// Whether topics are named by id.
     pub uses_topic_ids: bool,
-    /// Whether a broker asks to replicate.
+    /// Whether the request comes from a follower.
     pub is_follower: bool,
-    /// What is asked for, or asked differently from now on. The last of several for one partition counts.
+    /// The partitions to add or update. If a partition appears more than once, the last entry is used.
     pub partitions: Vec<(PartitionKey, FetchPartition)>,
-    /// What is no longer asked for.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
 }
 
-/// One request under way.
+/// A fetch request in progress.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Turn {
-    /// What to read, in this order: those that got records last come last.
+    /// The partitions to read, in order. Partitions that returned records most recently are last.
     pub partitions: Vec<Wanted>,
     kind: Kind,
 }
@@ -103,7 +111,7 @@ enum Kind {
     Incremental { session_id: i32, epoch_next: i32 },
 }
 
-/// What was read of one partition, as far as it decides whether the answer tells it.
+/// The parts of a partition's read result that decide whether the response includes the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     /// Size of the records.
@@ -114,18 +122,18 @@ pub struct Outcome {
     pub log_start_offset: Offset,
     /// The partition's error.
     pub error: ErrorCode,
-    /// The log diverges, or another replica is preferred.
+    /// True if the result has a diverging epoch or a preferred read replica.
     pub is_redirected: bool,
 }
 
-/// What the answer says.
+/// The session fields of a fetch response, and the partitions to include.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finished {
-    /// An error that concerns the whole session; then no partition is told.
+    /// An error for the whole session. If set, the response includes no partitions.
     pub error: ErrorCode,
-    /// The session the client may go on with, or 0.
+    /// The session id for the client's next request, or 0.
     pub session_id: i32,
-    /// For each partition of the turn whether the answer tells it.
+    /// For each partition of the fetch, whether the response includes it.
     pub is_told: Vec<bool>,
 }
 
@@ -136,12 +144,12 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Room for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
+    /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     pub fn new(slots: usize) -> Self {
         Self { cache: Cache::new(slots) }
     }
 
-    /// Sessions there are.
+    /// Returns the number of sessions.
     pub fn len(&self) -> usize {
         self.cache.len()
     }
@@ -151,17 +159,18 @@ impl Sessions {
         self.len() == 0
     }
 
-    /// Partitions in all sessions.
+    /// Returns the total number of partitions in all sessions.
     pub fn partitions(&self) -> usize {
         self.cache.partitions()
     }
 
-    /// Removes the session that was unused longest, if it has expired. Returns whether there was one.
+    /// Removes the least recently used session if it has expired. Returns true if a session was removed.
     pub fn expire_one(&mut self, now: Timestamp) -> bool {
         self.cache.expire_one(now)
     }
 
-    /// Starts a request: what to read, or the error that answers it at once. `name_of` knows the topics of today.
+    /// Starts a request. Returns the partitions to read, or a session error to respond with immediately. `name_of` resolves topic
+    /// ids in the current metadata.
     pub fn begin(
         &mut self,
         now: Timestamp,
@@ -187,7 +196,7 @@ impl Sessions {
         self.go_on(now, request, name_of)
     }
 
-    /// The request has the due epoch of a session that names topics as it does.
+    /// Starts an incremental fetch. The caller has checked the epoch and the use of topic ids.
     fn go_on(
         &mut self,
         now: Timestamp,
@@ -197,8 +206,8 @@ impl Sessions {
         let session_id = request.session_id;
         let is_bounded = request.partitions.iter().all(|(key, _)| is_bounded(key));
         let session = self.cache.session_mut(session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        for (key, asked) in &request.partitions {
-            session.partitions.ask(key, asked);
+        for (key, params) in &request.partitions {
+            session.partitions.ask(key, params);
         }
         for key in &request.forgotten {
             session.partitions.forget(key);
@@ -217,36 +226,37 @@ impl Sessions {
         Ok(Turn { partitions, kind: Kind::Incremental { session_id, epoch_next } })
     }
 
-    /// Ends a request whose answer is empty because the client is over its quota: what was read will be told later. A session goes
-    /// on, and none is made.
-    pub fn postpone(&mut self, turn: &Turn) -> Finished {
-        let is_told = vec![false; turn.partitions.len()];
-        let Kind::Incremental { session_id, epoch_next } = turn.kind else {
-            return Finished { error: ErrorCode::None, session_id: SESSION_NONE, is_told };
+    /// Ends a request with an empty response because the client exceeded its quota. The results are sent by a later fetch. An
+    /// existing session continues, but no new session is created.
+    pub fn postpone(&mut self, fetch: &Turn) -> Finished {
+        let is_included = vec![false; fetch.partitions.len()];
+        let Kind::Incremental { session_id, epoch_next } = fetch.kind else {
+            return Finished { error: ErrorCode::None, session_id: SESSION_NONE, is_told: is_included };
         };
         let has_moved = self.cache.session_mut(session_id).is_some_and(|session| session.epoch != epoch_next);
         let error = if has_moved { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None };
-        Finished { error, session_id, is_told }
+        Finished { error, session_id, is_told: is_included }
     }
 
-    /// Ends a request: `outcomes` are those of the turn's partitions, in their order. `random` makes a new session's id.
+    /// Ends a request. `outcomes` has the read result of each partition of the fetch, in the same order. `random` is used for the
+    /// id of a new session.
     ///
     /// # Panics
     /// If there is not one outcome for each partition.
-    pub fn finish(&mut self, now: Timestamp, random: u32, turn: &Turn, outcomes: &[Outcome]) -> Finished {
-        assert_eq!(turn.partitions.len(), outcomes.len(), "one outcome for each partition");
+    pub fn finish(&mut self, now: Timestamp, random: u32, fetch: &Turn, outcomes: &[Outcome]) -> Finished {
+        assert_eq!(fetch.partitions.len(), outcomes.len(), "one outcome for each partition");
         let everything =
             |session_id| Finished { error: ErrorCode::None, session_id, is_told: vec![true; outcomes.len()] };
-        match turn.kind {
+        match fetch.kind {
             Kind::Sessionless => everything(SESSION_NONE),
             Kind::Full { uses_topic_ids, is_follower } => {
-                let size = turn.partitions.len();
-                let is_bounded = turn.partitions.iter().all(|wanted| is_bounded(&wanted.key));
+                let size = fetch.partitions.len();
+                let is_bounded = fetch.partitions.iter().all(|target| is_bounded(&target.key));
                 if !is_bounded || !self.cache.make_room(now, is_follower, size) {
                     return everything(SESSION_NONE);
                 }
                 let session = Session {
-                    partitions: CachedPartitions::new(&turn.partitions, outcomes),
+                    partitions: CachedPartitions::new(&fetch.partitions, outcomes),
                     uses_topic_ids,
                     is_follower,
                     epoch: epoch_after(EPOCH_INITIAL),
@@ -254,15 +264,15 @@ impl Sessions {
                 everything(self.cache.insert(now, random, session))
             }
             Kind::Incremental { session_id, epoch_next } => match self.cache.session_mut(session_id) {
-                // Dropped meanwhile: the answer is right all the same, and the next request learns it.
+                // The session was evicted in the meantime. The response is still correct, and the next request gets the error.
                 None => everything(session_id),
                 Some(session) if session.epoch != epoch_next => {
-                    let (error, is_told) = (ErrorCode::InvalidFetchSessionEpoch, vec![false; outcomes.len()]);
-                    Finished { error, session_id, is_told }
+                    let (error, is_included) = (ErrorCode::InvalidFetchSessionEpoch, vec![false; outcomes.len()]);
+                    Finished { error, session_id, is_told: is_included }
                 }
                 Some(session) => {
-                    let is_told = session.partitions.learn(&turn.partitions, outcomes);
-                    Finished { error: ErrorCode::None, session_id, is_told }
+                    let is_included = session.partitions.learn(&fetch.partitions, outcomes);
+                    Finished { error: ErrorCode::None, session_id, is_told: is_included }
                 }
             },
         }
@@ -275,7 +285,7 @@ struct Session {
     partitions: CachedPartitions,
     uses_topic_ids: bool,
     is_follower: bool,
-    /// The epoch that is due in the next request.
+    /// The epoch that the next request must have.
     epoch: i32,
 }
 
@@ -287,24 +297,24 @@ fn is_bounded(key: &PartitionKey) -> bool {
     key.topic.len() <= TOPIC_NAME_BYTES_MAX
 }
 
-/// What a request names, each partition once.
+/// Converts the partitions of a request to fetch targets and removes duplicates.
 fn named(
     partitions: Vec<(PartitionKey, FetchPartition)>,
     name_of: impl Fn(TopicId) -> Option<ByteString>,
 ) -> Vec<Wanted> {
-    let mut wanted: Vec<Wanted> = Vec::with_capacity(partitions.len());
-    let mut places = HashMap::with_capacity(partitions.len());
-    for (key, asked) in partitions {
-        if let Some(place) = places.get(&key) {
-            let twice: &mut Wanted = &mut wanted[*place];
-            twice.asked = asked;
+    let mut targets: Vec<Wanted> = Vec::with_capacity(partitions.len());
+    let mut positions = HashMap::with_capacity(partitions.len());
+    for (key, params) in partitions {
+        if let Some(place) = positions.get(&key) {
+            let twice: &mut Wanted = &mut targets[*place];
+            twice.asked = params;
             continue;
         }
-        places.insert(key.clone(), wanted.len());
+        positions.insert(key.clone(), targets.len());
         let name = name(&key, &name_of);
-        wanted.push(Wanted { key, name, asked });
+        targets.push(Wanted { key, name, asked: params });
     }
-    wanted
+    targets
 }
 
 fn name(key: &PartitionKey, name_of: impl Fn(TopicId) -> Option<ByteString>) -> Option<ByteString> {

@@ -1,25 +1,26 @@
-//! One fetcher: copies partitions from one leader into the logs of this broker, many of them with one request.
+//! A replica fetcher, which copies many partitions from one leader into this broker's logs with a single request.
 //!
-//! The shell sends what [`Fetcher::next_fetch`] yields, hands the answer to [`Fetcher::on_answer`], does each
-//! [`Step`] with the partition's log and says by [`Fetcher::on_position`] where the log stands then. One request is under
-//! way at a time; partitions come and go meanwhile, and what an answer says about them counts only if it fits
-//! what is asked now.
+//! The caller sends the request from [`Fetcher::next_fetch`] and passes the response to [`Fetcher::on_answer`]. It applies each
+//! [`Step`] to the partition's log and reports the new log position to [`Fetcher::on_position`]. Only one request is in flight at
+//! a time. Partitions may be added or removed meanwhile, so a partition's response is used only if the request still matches the
+//! partition's current offset and epoch.
 //!
-//! | stage of a partition | trigger | next |
+//! | partition state | trigger | next |
 //! |---|---|---|
-//! | - | [`Fetcher::follow`] | fetching from its log end |
-//! | fetching | records | append, then fetching behind them |
-//! | fetching | a diverging epoch (KIP-595) | cut off ([`truncation`]), or begun anew where the logs part below the leader's start; then fetching |
-//! | fetching | OFFSET_OUT_OF_RANGE | resetting: where does the leader's log begin and end? |
-//! | resetting | [`Fetcher::on_ends`] | cut off, or begun anew, then fetching |
-//! | fetching, resetting | FENCED_LEADER_EPOCH in the epoch that is asked for | failed |
-//! | fetching, resetting | another error; a batch that is damaged | the same, later: from [`DELAY_MS_MIN`] on, doubling |
+//! | - | [`Fetcher::follow`] | fetching from the log end offset |
+//! | fetching | records | append, then fetching from the new log end offset |
+//! | fetching | a diverging epoch (KIP-595) | [`truncation`], or an empty log if it diverges below the leader's start; then fetching |
+//! | fetching | OFFSET_OUT_OF_RANGE | resetting, which requests the leader's log start and end offsets |
+//! | resetting | [`Fetcher::on_ends`] | truncate or restart with an empty log, then fetching |
+//! | fetching, resetting | FENCED_LEADER_EPOCH for the current epoch | failed |
+//! | fetching, resetting | another error, or a corrupt batch | retry after a backoff that starts at [`DELAY_MS_MIN`] and doubles |
 //! | any | the log failed | failed |
-//! | any | [`Fetcher::follow`] in another epoch, [`Fetcher::forget`] | fetching anew; gone |
+//! | any | [`Fetcher::follow`] with another epoch | fetching |
+//! | any | [`Fetcher::forget`] | removed |
 //!
-//! Every record has an epoch in its log, so that truncation is exact from the first fetch on (KIP-101, 279, 320); who has
-//! records without epochs cuts them off down to its high watermark before it is followed. Source: `AbstractFetcherThread`
-//! and `RemoteLeaderEndPoint` of Apache Kafka.
+//! Every record in the log has a leader epoch, so truncation is exact from the first fetch (KIP-101, 279, 320). A log that has
+//! records without epochs is truncated to its high watermark before fetching starts. Source: `AbstractFetcherThread` and
+//! `RemoteLeaderEndPoint` of Apache Kafka.
 
 use std::collections::BTreeMap;
 
@@ -39,10 +40,11 @@ use session::Session;
 pub use step::{Action, Fetched, Step, StepError};
 use truncation::{EpochEnd, Reset, reset};
 
-/// The first delay of a partition after an error. A leader that has not heard of its epoch yet hears of it soon.
+/// The initial backoff of a partition after an error. It is short because a leader that has not seen its new epoch yet will see
+/// it soon.
 pub const DELAY_MS_MIN: i64 = 20;
 
-/// Who fetches and how much, by the keys `replica.fetch.*`.
+/// The fetching broker's id and the `replica.fetch.*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetcherSettings {
     /// This broker.
@@ -55,33 +57,33 @@ pub struct FetcherSettings {
     pub response_bytes_max: i32,
     /// `replica.fetch.max.bytes`.
     pub partition_bytes_max: i32,
-    /// `replica.fetch.backoff.ms`, the longest delay.
+    /// `replica.fetch.backoff.ms`, the maximum backoff.
     pub backoff_ms: i64,
 }
 
-/// A partition that is followed.
+/// Identifies a followed partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Its topic.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Its number in the topic.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
-/// Where a log stands.
+/// The end position of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     /// The offset that the next record gets.
     pub log_end: Offset,
-    /// The epoch of the last record; -1 without records.
+    /// The leader epoch of the last record, or -1 if the log is empty.
     pub last_epoch: LeaderEpoch,
 }
 
-/// What the shell knows of the logs at the moment.
+/// The current state of the local logs, provided by the caller.
 pub trait Logs {
-    /// The first offset of a log; `None` where the partition must not be fetched now.
+    /// Returns the log start offset, or `None` if the partition must not be fetched now.
     fn log_start(&self, key: Key) -> Option<Offset>;
-    /// Whether the partition is to wait because too much is replicated, unless it is in sync.
+    /// Returns true if the replication throttle is exceeded for the partition. The fetcher ignores this for in-sync partitions.
     fn is_throttled(&self, key: Key) -> bool;
 }
 
@@ -99,11 +101,11 @@ struct Followed {
     position: Position,
     stage: Stage,
     delayed_until: Option<Timestamp>,
-    /// Since it last got on.
+    /// The number of errors since the last successful step.
     errors: u32,
-    /// The leader's high watermark as it was told last.
+    /// The leader's high watermark from the last response.
     leader_high_watermark: Option<Offset>,
-    /// When it last got records, in requests.
+    /// The sequence number of the last request that returned records for this partition.
     served: u64,
 }
 
@@ -118,8 +120,8 @@ impl Followed {
         self.errors = self.errors.saturating_add(1);
     }
 
-    fn is_due(&self, stage: Stage, now: Timestamp) -> bool {
-        self.stage == stage && self.delayed_until.is_none_or(|until| until <= now)
+    fn is_due(&self, state: Stage, now: Timestamp) -> bool {
+        self.stage == state && self.delayed_until.is_none_or(|until| until <= now)
     }
 }
 
@@ -133,12 +135,12 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Follows nothing yet.
+    /// Creates a fetcher without partitions.
     pub fn new(settings: FetcherSettings) -> Self {
         Self { settings, partitions: BTreeMap::new(), session: Session::default(), requests: 0 }
     }
 
-    /// Follows a partition in `leader_epoch`, from where its log stands.
+    /// Starts following a partition in `leader_epoch` from `position`.
     pub fn follow(&mut self, key: Key, topic: ByteString, leader_epoch: LeaderEpoch, position: Position) {
         if self.follows(key, leader_epoch) {
             return;
@@ -156,48 +158,48 @@ impl Fetcher {
         self.partitions.insert(key, followed);
     }
 
-    /// Whether a partition is followed in `leader_epoch` already.
+    /// Returns true if the partition is already followed in `leader_epoch`.
     pub fn follows(&self, key: Key, leader_epoch: LeaderEpoch) -> bool {
         self.partitions.get(&key).is_some_and(|known| known.leader_epoch == leader_epoch)
     }
 
-    /// Follows a partition no longer.
+    /// Stops following a partition.
     pub fn forget(&mut self, key: Key) {
         self.partitions.remove(&key);
     }
 
-    /// Whether nothing is followed.
+    /// Returns true if no partitions are followed.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
 
-    /// Partitions that are followed, failed ones too.
+    /// Returns the number of followed partitions, including failed ones.
     pub fn len(&self) -> usize {
         self.partitions.len()
     }
 
-    /// Partitions that wait for a newer epoch, or whose log failed.
+    /// Returns the number of partitions that wait for a newer epoch or whose log has failed.
     pub fn failed(&self) -> usize {
         self.partitions.values().filter(|followed| followed.stage == Stage::Failed).count()
     }
 
-    /// How far the slowest partition is behind the leader's high watermark, in records.
+    /// Returns the largest lag of any partition behind the leader's high watermark, in records.
     pub fn lag_max(&self) -> i64 {
         let lag = |followed: &Followed| Some(followed.leader_high_watermark? - followed.position.log_end);
         self.partitions.values().filter_map(lag).max().unwrap_or(0).max(0)
     }
 
-    /// The next request; `None` where nothing is to be asked now. `broker_epoch` is that of this broker's registration.
+    /// Returns the next request, or `None` if there is nothing to fetch now. `broker_epoch` is this broker's registration epoch.
     pub fn next_fetch(&mut self, now: Timestamp, broker_epoch: i64, logs: &dyn Logs) -> Option<FetchRequest> {
         let FetcherSettings { node_id, partition_bytes_max, .. } = self.settings;
-        let mut wanted: Vec<(u64, Key, FetchPartition)> = Vec::new();
+        let mut partitions: Vec<(u64, Key, FetchPartition)> = Vec::new();
         for (key, followed) in &self.partitions {
-            let is_held = !followed.is_in_sync() && logs.is_throttled(*key);
+            let is_throttled = !followed.is_in_sync() && logs.is_throttled(*key);
             let Some(log_start) = logs.log_start(*key) else { continue };
-            if !followed.is_due(Stage::Fetching, now) || is_held {
+            if !followed.is_due(Stage::Fetching, now) || is_throttled {
                 continue;
             }
-            let asked = FetchPartition {
+            let requested = FetchPartition {
                 partition: key.partition.0,
                 current_leader_epoch: followed.leader_epoch.0,
                 fetch_offset: followed.position.log_end.0,
@@ -207,11 +209,11 @@ impl Fetcher {
                 replica_directory_id: Uuid::nil(),
                 high_watermark: i64::MAX,
             };
-            wanted.push((followed.served, *key, asked));
+            partitions.push((followed.served, *key, requested));
         }
-        // Without a session, those that had to wait come first.
-        wanted.sort_by_key(|(served, key, _)| (*served, *key));
-        let asked = self.session.next(wanted.into_iter().map(|(_, key, asked)| (key, asked)).collect())?;
+        // Put the least recently served partitions first. This keeps fetching fair when there is no session.
+        partitions.sort_by_key(|(served, key, _)| (*served, *key));
+        let requested = self.session.next(partitions.into_iter().map(|(_, key, requested)| (key, requested)).collect())?;
         self.requests += 1;
         Some(FetchRequest {
             cluster_id: None,
@@ -221,43 +223,43 @@ impl Fetcher {
             min_bytes: self.settings.bytes_min,
             max_bytes: self.settings.response_bytes_max,
             isolation_level: 0,
-            session_id: asked.session_id,
-            session_epoch: asked.epoch,
-            topics: asked.topics,
-            forgotten_topics_data: asked.forgotten,
+            session_id: requested.session_id,
+            session_epoch: requested.epoch,
+            topics: requested.topics,
+            forgotten_topics_data: requested.forgotten,
             rack_id: ByteString::new(),
         })
     }
 
-    /// No longer than until a partition that is delayed may be asked for again.
+    /// Returns the fetch wait time, shortened so that the request ends when the next backoff expires.
     fn wait_ms(&self, now: Timestamp) -> i32 {
         let left = self.next_deadline(now).map(|at| at.ms_since(now));
         let left = left.and_then(|ms| i32::try_from(ms).ok()).unwrap_or(i32::MAX);
         left.min(self.settings.wait_ms_max)
     }
 
-    /// When a partition that is delayed may be asked for again.
+    /// Returns the time at which the next backoff expires.
     pub fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let alive = self.partitions.values().filter(|followed| followed.stage != Stage::Failed);
         alive.filter_map(|followed| followed.delayed_until).filter(|until| *until > now).min()
     }
 
-    /// Whether this broker has all that was committed of what it asked for last. Only then does the leader wait for records
-    /// before it answers.
+    /// Returns true if every partition of the last request has reached the leader's high watermark. Only then does the leader
+    /// delay its response to wait for new records.
     pub fn is_caught_up(&self) -> bool {
-        let is_asked = |(key, followed): &(&Key, &Followed)| {
-            let asked = self.session.asked(**key);
-            asked.is_some_and(|asked| asked.current_leader_epoch == followed.leader_epoch.0)
+        let is_requested = |(key, followed): &(&Key, &Followed)| {
+            let requested = self.session.asked(**key);
+            requested.is_some_and(|requested| requested.current_leader_epoch == followed.leader_epoch.0)
         };
-        self.partitions.iter().filter(is_asked).all(|(_, followed)| followed.is_in_sync())
+        self.partitions.iter().filter(is_requested).all(|(_, followed)| followed.is_in_sync())
     }
 
-    /// The request was not answered: the connection is gone, and perhaps the session.
+    /// Handles a request that got no response. The connection is lost, and the session may be lost too.
     pub fn on_lost(&mut self) {
         self.session.renew();
     }
 
-    /// Takes in the answer to the last request.
+    /// Handles the response to the last request and returns the steps to apply to the logs.
     pub fn on_answer(&mut self, now: Timestamp, response: FetchResponse) -> Vec<Step> {
         if let Err(code) = self.session.on_answer(&response) {
             if !session::is_of_session(code) {
@@ -277,11 +279,11 @@ impl Fetcher {
     }
 
     fn on_partition(&mut self, now: Timestamp, key: Key, data: PartitionData) -> Option<Step> {
-        let asked = self.session.asked(key)?.clone();
+        let requested = self.session.asked(key)?.clone();
         let followed = self.partitions.get_mut(&key)?;
         let fits = followed.stage == Stage::Fetching
-            && asked.fetch_offset == followed.position.log_end.0
-            && asked.current_leader_epoch == followed.leader_epoch.0;
+            && requested.fetch_offset == followed.position.log_end.0
+            && requested.current_leader_epoch == followed.leader_epoch.0;
         if !fits {
             return None;
         }
@@ -295,7 +297,8 @@ impl Fetcher {
         if diverging.epoch >= 0 || diverging.end_offset >= 0 {
             let (epoch, end_offset) = (LeaderEpoch(diverging.epoch), Offset(diverging.end_offset));
             let log_start = Offset(data.log_start_offset);
-            // Whatever both have is deleted at the leader, which has forgotten its epochs: it proves nothing.
+            // The leader has deleted all records that both logs share, along with their epochs, so the diverging epoch is not
+            // reliable.
             let is_below = end_offset >= Offset::ZERO && end_offset <= log_start;
             let diverged = Action::Diverged(EpochEnd { epoch, end_offset });
             let action = if is_below { Action::Restart(log_start) } else { diverged };
@@ -319,7 +322,7 @@ impl Fetcher {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
         match code {
             ErrorCode::OffsetOutOfRange => followed.stage = Stage::Resetting,
-            // The leader knows a newer epoch, which the image will bring.
+            // The leader has a newer epoch. Wait for a metadata update to deliver it.
             ErrorCode::FencedLeaderEpoch => followed.stage = Stage::Failed,
             _ => followed.delay(now, self.settings.backoff_ms),
         }
@@ -330,7 +333,7 @@ impl Fetcher {
         self.partitions.values_mut().for_each(|followed| followed.delay(now, ms_max));
     }
 
-    /// A step was done, and the log stands at a new position; or it was not.
+    /// Records the result of a step: the new log position, or an error.
     pub fn on_position(
         &mut self,
         now: Timestamp,
@@ -353,13 +356,13 @@ impl Fetcher {
         }
     }
 
-    /// The partitions of which the leader is to be asked where they begin and end, with their topic and epoch.
+    /// Returns the partitions that need the leader's log start and end offsets, each with its topic name and leader epoch.
     pub fn resetting(&self, now: Timestamp) -> Vec<(Key, ByteString, LeaderEpoch)> {
         let due = self.partitions.iter().filter(|(_, followed)| followed.is_due(Stage::Resetting, now));
         due.map(|(key, followed)| (*key, followed.topic.clone(), followed.leader_epoch)).collect()
     }
 
-    /// Takes in where the leader's log begins and ends. A partition that needs no step is fetched a little later.
+    /// Handles the leader's log start and end offsets. A partition that needs no step is fetched again after a backoff.
     pub fn on_ends(
         &mut self,
         now: Timestamp,
@@ -372,7 +375,7 @@ impl Fetcher {
         }
         let ends = match ends {
             Ok(ends) => ends,
-            // It was in range when the other end was asked for.
+            // The offset was back in range when the other end of the log was requested.
             Err(ErrorCode::OffsetOutOfRange) => {
                 followed.stage = Stage::Fetching;
                 return None;

@@ -1,15 +1,14 @@
-//! The coordinator of the groups of one `__consumer_offsets` partition: classic groups, consumer groups and share groups
-//! (`modern.rs`), and committed offsets. Streams groups are kept (`foreign.rs`).
+//! The group coordinator of one `__consumer_offsets` partition. It manages classic groups, consumer and share groups
+//! (`modern.rs`), and committed offsets. Records of streams groups are only preserved (`streams.rs`).
 //!
-//! Called by the coordinator task of `broker`; the states of a group are listed in `classic.rs`. Requests that wait for
-//! others (JoinGroup for the rebalance, SyncGroup for the leader) keep their ticket in the member and are answered by a
-//! later step. Everything behaves as Apache Kafka 4.3's `GroupMetadataManager` and `OffsetMetadataManager`, except:
+//! The server's coordinator task calls it. `classic.rs` lists the states of a classic group. A request that waits for other
+//! members (JoinGroup for the rebalance, SyncGroup for the leader) stores its call id in the member, and a later step responds to
+//! it. The behaviour matches Apache Kafka 4.3's `GroupMetadataManager` and `OffsetMetadataManager`, except:
 //!
-//! - a request that is sent again while the first is parked answers the first with REBALANCE_IN_PROGRESS; Kafka never
-//!   answers it;
-//! - a JoinGroup that is refused leaves no group behind; Kafka writes an empty one even so;
-//! - where Kafka's choice hangs on the order of a hash table (the next leader, a tie of votes) ours is the smallest
-//!   member id, so that one input has one outcome.
+//! - If a request is repeated while the first is still pending, the first gets REBALANCE_IN_PROGRESS. Kafka never responds to it.
+//! - A rejected JoinGroup does not create a group. Kafka writes an empty group.
+//! - Where Kafka's choice depends on hash table order (the next leader, a tied vote), Milena chooses the smallest member id, so
+//!   that the outcome is deterministic.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,7 +51,7 @@ use modern::{classic_members, removal, share_partitions};
 use offsets::Offsets;
 use table::Groups;
 
-/// What a step yields.
+/// The records and replies of one step.
 pub type GroupOutcome = Outcome<GroupRecord, Reply>;
 
 /// The groups of one partition.
@@ -65,7 +64,7 @@ pub struct Coordinator {
     topics: Topics,
 }
 
-/// One step: what time it is, and where its effects go.
+/// The context of one step: the current time, shared state, and the outcome being built.
 struct Turn<'a> {
     now: Timestamp,
     settings: &'a GroupSettings,
@@ -75,8 +74,8 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    fn reply(&mut self, ticket: Ticket, reply: Reply) {
-        self.out.replies.push((ticket, reply));
+    fn reply(&mut self, call_id: Ticket, reply: Reply) {
+        self.out.replies.push((call_id, reply));
     }
 
     fn after_ms(&self, ms: i32) -> Timestamp {
@@ -85,7 +84,7 @@ impl Turn<'_> {
 }
 
 impl Coordinator {
-    /// A coordinator of nothing; `replay` fills it.
+    /// Creates an empty coordinator. `replay` loads its state.
     pub fn new(settings: GroupSettings) -> Self {
         Self {
             settings,
@@ -96,45 +95,45 @@ impl Coordinator {
         }
     }
 
-    /// Ends the replay of the log: from here on members must show that they are alive.
+    /// Ends the replay of the log and starts the members' session timers.
     pub fn loaded(&mut self, now: Timestamp) -> GroupOutcome {
         self.groups.members_until = now.plus_ms(settings::FOREIGN_SESSION_MS_MAX);
-        self.turn(now, |groups, _, turn| expiry::watch_loaded(groups, turn))
+        self.turn(now, |groups, _, context| expiry::watch_loaded(groups, context))
     }
 
-    /// Takes in how far the time of day is ahead of a clock that nobody sets: where somebody sets the time of day, timers
-    /// move along. To be called before each step.
+    /// Sets the offset of the wall clock from the monotonic clock, so that timers are not affected when the wall clock is
+    /// changed. Call this before each step.
     pub fn set_clock_ahead(&mut self, ahead_ms: i64) {
         self.deadlines.ahead_ms = ahead_ms;
     }
 
-    /// Takes in the metadata, from which partitions are assigned. To be called before each step.
+    /// Sets the metadata image that is used to assign partitions. Call this before each step.
     pub fn set_image(&mut self, image: Arc<MetadataImage>) {
         self.topics.follow(image);
     }
 
-    /// Runs one step with the state taken apart, so that groups and timers can change side by side.
+    /// Runs one step with the fields borrowed separately, so that it can change both groups and timers.
     fn turn(
         &mut self,
         now: Timestamp,
         step: impl FnOnce(&mut Groups, &Offsets, &mut Turn<'_>),
     ) -> GroupOutcome {
         let Self { settings, groups, offsets, deadlines, topics } = self;
-        let mut turn = Turn { now, settings, deadlines, topics, out: Outcome::default() };
-        step(groups, offsets, &mut turn);
-        turn.out
+        let mut context = Turn { now, settings, deadlines, topics, out: Outcome::default() };
+        step(groups, offsets, &mut context);
+        context.out
     }
 }
 
 impl Coordinator {
-    /// Offsets outlive a group that changes its type.
+    /// Creates an empty group if committed offsets remain, so that offsets survive a change of the group type.
     fn keep_offsets(&mut self, group: &ByteString) {
         if self.offsets.of_group(group).next().is_some() {
             self.hold_offsets(group);
         }
     }
 
-    /// Makes sure that there is a group, for offsets to belong to.
+    /// Creates an empty classic group if the group does not exist, because offsets must belong to a group.
     fn hold_offsets(&mut self, group: &ByteString) {
         if !self.groups.contains(group) {
             self.groups.insert(ClassicGroup::new(group.clone()));
@@ -148,57 +147,57 @@ impl Machine for Coordinator {
     type Reply = Reply;
     type Effect = Infallible;
 
-    fn handle(&mut self, now: Timestamp, ticket: Ticket, request: Request) -> GroupOutcome {
-        self.turn(now, |groups, offsets, turn| {
+    fn handle(&mut self, now: Timestamp, call_id: Ticket, request: Request) -> GroupOutcome {
+        self.turn(now, |groups, offsets, context| {
             let is_consumer = |group: &str| groups.consumer(group).is_some();
             let reply = match request {
-                Request::Join(request) => return join::join(groups, turn, ticket, request),
+                Request::Join(request) => return join::join(groups, context, call_id, request),
                 Request::Sync(request) if is_consumer(&request.caller.group) => {
-                    Reply::Sync(classic_members::sync(groups, turn, request))
+                    Reply::Sync(classic_members::sync(groups, context, request))
                 }
-                Request::Sync(request) => return sync::sync(groups, turn, ticket, request),
+                Request::Sync(request) => return sync::sync(groups, context, call_id, request),
                 Request::Heartbeat(caller) if is_consumer(&caller.group) => {
-                    Reply::Heartbeat(classic_members::heartbeat(groups, turn, &caller))
+                    Reply::Heartbeat(classic_members::heartbeat(groups, context, &caller))
                 }
-                Request::Heartbeat(caller) => Reply::Heartbeat(leave::heartbeat(groups, turn, &caller)),
+                Request::Heartbeat(caller) => Reply::Heartbeat(leave::heartbeat(groups, context, &caller)),
                 Request::Leave(request) if is_consumer(&request.group) => {
-                    Reply::Leave(removal::leave(groups, turn, request))
+                    Reply::Leave(removal::leave(groups, context, request))
                 }
-                Request::Leave(request) => return leave::leave(groups, turn, ticket, request),
-                Request::Member(beat) => Reply::Member(modern::heartbeat::heartbeat(groups, turn, &beat)),
+                Request::Leave(request) => return leave::leave(groups, context, call_id, request),
+                Request::Member(beat) => Reply::Member(modern::heartbeat::heartbeat(groups, context, &beat)),
                 Request::Resolved(resolved) => {
-                    modern::patterns::resolved(groups, turn, resolved);
+                    modern::patterns::resolved(groups, context, resolved);
                     Reply::Resolved
                 }
                 Request::AlterStarts(request) => {
-                    Reply::AlterStarts(share_partitions::alter(groups, turn, request))
+                    Reply::AlterStarts(share_partitions::alter(groups, context, request))
                 }
-                Request::Shared(request) => Reply::Shared(share_partitions::step(groups, turn, request)),
-                Request::Commit(request) => Reply::Commit(offsets::commit(groups, turn, request)),
-                Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, turn.topics, request)),
+                Request::Shared(request) => Reply::Shared(share_partitions::step(groups, context, request)),
+                Request::Commit(request) => Reply::Commit(offsets::commit(groups, context, request)),
+                Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, context.topics, request)),
                 Request::Describe(ids) => Reply::Describe(describe::describe(groups, ids)),
                 Request::DescribeModern(request) => {
-                    Reply::DescribeModern(modern::describe::describe(groups, turn, request))
+                    Reply::DescribeModern(modern::describe::describe(groups, context, request))
                 }
-                Request::List(filter) => Reply::List(describe::list(groups, turn, &filter)),
-                Request::Delete(ids) => Reply::Delete(describe::delete(groups, offsets, turn, ids)),
+                Request::List(filter) => Reply::List(describe::list(groups, context, &filter)),
+                Request::Delete(ids) => Reply::Delete(describe::delete(groups, offsets, context, ids)),
                 Request::DeleteOffsets(request) => {
-                    Reply::DeleteOffsets(offsets.delete(groups, turn, request))
+                    Reply::DeleteOffsets(offsets.delete(groups, context, request))
                 }
                 Request::EndTransaction(ended) => {
-                    turn.out.records.push(GroupRecord::Ended(ended));
+                    context.out.records.push(GroupRecord::Ended(ended));
                     Reply::EndTransaction
                 }
                 Request::Progress(max) => {
-                    Reply::Progress(describe::progress(groups, offsets, turn.topics, max))
+                    Reply::Progress(describe::progress(groups, offsets, context.topics, max))
                 }
                 Request::TopicsDeleted(topics) => {
-                    turn.out.records = offsets.of_deleted(&topics);
-                    share_partitions::topics_deleted(groups, turn, &topics);
+                    context.out.records = offsets.of_deleted(&topics);
+                    share_partitions::topics_deleted(groups, context, &topics);
                     Reply::TopicsDeleted
                 }
             };
-            turn.reply(ticket, reply);
+            context.reply(call_id, reply);
         })
     }
 
@@ -248,16 +247,16 @@ impl Machine for Coordinator {
 
     fn on_deadline(&mut self, now: Timestamp) -> GroupOutcome {
         let Some(timer) = self.deadlines.pop_due(now) else { return Outcome::default() };
-        self.turn(now, |groups, offsets, turn| match timer {
+        self.turn(now, |groups, offsets, context| match timer {
             Timer::Session(group, member) if groups.modern(&group).is_some() => {
-                removal::session_ended(groups, turn, &group, member)
+                removal::session_ended(groups, context, &group, member)
             }
-            Timer::Rebalance(group, member) => removal::rebalance_ended(groups, turn, &group, member),
-            Timer::Converted(group) => expiry::watch_converted(groups, turn, &group),
-            Timer::Session(group, member) => expiry::session(groups, turn, &group, &member),
-            Timer::Join(group) => expiry::join(groups, turn, &group),
-            Timer::Sync(group) => expiry::sync(groups, turn, &group),
-            Timer::Retention => expiry::retention(groups, offsets, turn),
+            Timer::Rebalance(group, member) => removal::rebalance_ended(groups, context, &group, member),
+            Timer::Converted(group) => expiry::watch_converted(groups, context, &group),
+            Timer::Session(group, member) => expiry::session(groups, context, &group, &member),
+            Timer::Join(group) => expiry::join(groups, context, &group),
+            Timer::Sync(group) => expiry::sync(groups, context, &group),
+            Timer::Retention => expiry::retention(groups, offsets, context),
         })
     }
 }

@@ -1,5 +1,5 @@
-//! The decisions of a broker, a controller and the coordinators: pure, no tokio, no files, no clock, no global
-//! randomness. Time and random numbers are arguments; durable state changes only by replaying records.
+//! The decision logic of the broker, the controller and the coordinators. This crate is pure: it uses no tokio, files, clock or
+//! global randomness. Time and random numbers are arguments, and durable state changes only by replaying records.
 
 pub mod acl;
 pub mod config;

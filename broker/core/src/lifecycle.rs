@@ -1,149 +1,149 @@
-//! A broker's life in its cluster (KIP-631), as a pure state machine.
+//! The broker lifecycle (KIP-631) as a pure state machine.
 //!
 //! | from | trigger | to |
 //! |---|---|---|
-//! | not running | [`Input::Start`] | starting: registers, again and again until the controller agrees |
-//! | starting | [`Input::CaughtUp`]: this broker has the metadata that holds its registration | recovery |
-//! | recovery | the logs are open ([`Input::Ready`]) and a heartbeat's answer says unfenced | running |
-//! | running | [`Input::Stop`], there are others to take over | pending controlled shutdown |
-//! | any before, or running with nobody to take over | [`Input::Stop`] | shutting down |
-//! | pending controlled shutdown | the answer says to shut down, nobody answers, the patience ends, a second stop | shutting down |
-//! | starting | never registered within `initial.broker.registration.timeout.ms` | shutting down, failed |
+//! | not running | [`Input::Start`] | starting: retries registration until the controller accepts it |
+//! | starting | [`Input::CaughtUp`]: the broker has replayed its own registration | recovery |
+//! | recovery | the logs are open ([`Input::Ready`]) and a heartbeat response unfences the broker | running |
+//! | running | [`Input::Stop`], and other brokers can take over | pending controlled shutdown |
+//! | any earlier state, or running without other brokers | [`Input::Stop`] | shutting down |
+//! | pending controlled shutdown | the controller allows it, no response, timeout, or a second stop | shutting down |
+//! | starting | not registered within `initial.broker.registration.timeout.ms` | shutting down, failed |
 //!
-//! `step(now, input)` answers with at most one [`Output`]; one exchange with the controller is under way at a time.
-//! Heartbeats go out every `broker.heartbeat.interval.ms`, and at once when there is something new to say or somebody new
-//! to say it to. A controller that does not know the registration any more (BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH)
-//! gets it again, under the same incarnation id, in whatever state the broker is.
+//! `step(now, input)` returns at most one [`Output`]. Only one request to the controller is in flight at a time. Heartbeats are
+//! sent every `broker.heartbeat.interval.ms`, and immediately when the broker's state or the active controller changes. If the
+//! controller no longer knows the registration (BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH), the broker registers again with
+//! the same incarnation id, in any state.
 //!
-//! Differences from Apache Kafka's `BrokerLifecycleManager`: it learns from heartbeats that it is caught up, asks every
-//! 10 ms meanwhile, and registers again only when the metadata lacks it.
+//! Differences: Apache Kafka's `BrokerLifecycleManager` polls with heartbeats every 10 ms to find out that it is caught up, and
+//! registers again only when the metadata lacks its registration.
 
 use std::collections::BTreeSet;
 
 use milena_protocol::{ErrorCode, Timestamp, Uuid};
 
-/// Pause before a registration or a wish to shut down is tried again; the heartbeat interval if that is shorter.
+/// The backoff before a registration or shutdown request is retried. The heartbeat interval is used if it is shorter.
 const RETRY_PAUSE_MS: i64 = 500;
-/// Pause between heartbeats while the controller moves leaderships away.
+/// The heartbeat interval during a controlled shutdown.
 const CONTROLLED_SHUTDOWN_PAUSE_MS: i64 = 50;
 
-/// What a broker is configured with.
+/// The lifecycle timeouts of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i64,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout_ms: i64,
-    /// Longest wait for leaderships to move before a stop, in milliseconds.
+    /// The maximum time to wait for leaderships to move before shutting down, in milliseconds.
     pub controlled_shutdown_timeout_ms: i64,
 }
 
-/// Where a broker stands.
+/// The lifecycle state of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum State {
-    /// Nothing was said to the controller yet.
+    /// The broker has not contacted the controller yet.
     #[default]
     NotRunning,
-    /// Registers and catches up with the metadata.
+    /// The broker registers and catches up with the metadata.
     Starting,
-    /// Opens its logs; fenced.
+    /// The broker is fenced and opens its logs.
     Recovery,
-    /// Serves clients.
+    /// The broker serves clients.
     Running,
-    /// Serves until its leaderships are with others.
+    /// The broker keeps serving until its leaderships have moved to other brokers.
     PendingControlledShutdown,
-    /// Says nothing to the controller any more.
+    /// The broker no longer contacts the controller.
     ShuttingDown,
 }
 
-/// What happens to a broker.
+/// An event for the lifecycle state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// The process starts.
     Start,
-    /// The metadata that this broker has holds its registration.
+    /// The broker has replayed its own registration record.
     CaughtUp,
-    /// The logs are open: from now on it wants to be unfenced.
+    /// The logs are open, so the broker requests to be unfenced.
     Ready,
-    /// A log directory failed for good.
+    /// A log directory has failed permanently.
     LogDirFailed(Uuid),
-    /// What it tells the cluster about itself has changed.
+    /// The broker's registration data has changed.
     Amended,
-    /// The active controller waits to hear of this broker: it is a new one, or lets another broker leave only when all know
-    /// who leads in its place.
+    /// The active controller needs a heartbeat from this broker now. Either the controller is new, or another broker's controlled
+    /// shutdown waits until all brokers have seen the new leaders.
     Awaited,
-    /// The process is told to stop.
+    /// The process was asked to stop.
     Stop {
-        /// There are brokers that could take over.
+        /// Whether other brokers could take over the leaderships.
         has_others: bool,
     },
-    /// The controller answered a registration: the broker's epoch, or why not.
+    /// The response to a registration: the broker epoch or an error.
     Registered(Result<i64, ErrorCode>),
-    /// The controller answered a heartbeat.
+    /// The response to a heartbeat.
     Heartbeat(Result<Answer, ErrorCode>),
-    /// Nobody answered.
+    /// The request got no response.
     Unanswered,
-    /// The deadline has come.
+    /// The deadline was reached.
     Deadline,
 }
 
-/// What the controller says to a heartbeat.
+/// The controller's response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer {
-    /// The broker must not lead, and clients are not told of it.
+    /// The broker must not lead partitions and is not advertised to clients.
     pub is_fenced: bool,
-    /// Its leaderships are with others, and they know.
+    /// The broker's leaderships have moved, and the other brokers have seen the changes.
     pub should_shut_down: bool,
 }
 
-/// What the shell must do.
+/// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Register, and come back with [`Input::Registered`] or [`Input::Unanswered`].
+    /// Sends a registration. Report the result with [`Input::Registered`] or [`Input::Unanswered`].
     Register {
         /// The epoch of this incarnation if it was registered before.
         epoch_before: Option<i64>,
     },
-    /// Send a heartbeat, and come back with [`Input::Heartbeat`] or [`Input::Unanswered`].
+    /// Sends a heartbeat. Report the result with [`Input::Heartbeat`] or [`Input::Unanswered`].
     Heartbeat(Heartbeat),
-    /// End the process: the cluster does not take it.
+    /// Exits the process, because the broker could not register.
     Fail,
 }
 
-/// What a heartbeat says.
+/// The content of a heartbeat request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The epoch of the registration.
     pub broker_epoch: i64,
-    /// Not ready to lead.
+    /// The broker is not ready to lead.
     pub want_fence: bool,
-    /// On its way out.
+    /// The broker requests a controlled shutdown.
     pub want_shut_down: bool,
     /// Log directories that failed.
     pub offline_log_dirs: BTreeSet<Uuid>,
 }
 
-/// The state of one broker.
+/// The lifecycle state machine of one broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lifecycle {
     settings: Settings,
     state: State,
-    /// The last epoch that the controller gave.
+    /// The broker epoch from the last successful registration.
     epoch: Option<i64>,
-    /// The controller knows of that epoch, as far as is known.
+    /// Whether the controller is believed to have the current registration.
     is_registered: bool,
     is_ready: bool,
     offline_log_dirs: BTreeSet<Uuid>,
     in_flight: bool,
-    /// There was news while an exchange was under way.
+    /// The state changed while a request was in flight, so the next request is sent immediately.
     has_news: bool,
     next_exchange: Option<Timestamp>,
-    /// When the first registration, and later the controlled shutdown, must be over.
+    /// The deadline of the first registration, and later of the controlled shutdown.
     patience_end: Option<Timestamp>,
 }
 
 impl Lifecycle {
-    /// A broker that has not started.
+    /// Creates the state machine of a broker that has not started.
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
@@ -159,23 +159,23 @@ impl Lifecycle {
         }
     }
 
-    /// Where the broker stands.
+    /// Returns the current state.
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// The epoch of the last registration; none before the first.
+    /// Returns the epoch of the last registration, or `None` before the first.
     pub fn epoch(&self) -> Option<i64> {
         self.epoch
     }
 
-    /// When [`Input::Deadline`] is due.
+    /// Returns the time at which [`Input::Deadline`] is due.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let exchange = self.next_exchange.filter(|_| !self.in_flight);
-        exchange.into_iter().chain(self.patience_end).min()
+        let request_at = self.next_exchange.filter(|_| !self.in_flight);
+        request_at.into_iter().chain(self.patience_end).min()
     }
 
-    /// Takes one input in.
+    /// Handles one input and returns the next action, if any.
     pub fn step(&mut self, now: Timestamp, input: Input) -> Option<Output> {
         match input {
             Input::Start => self.start(now),
@@ -198,7 +198,7 @@ impl Lifecycle {
             Input::Stop { has_others } => self.stop(now, has_others),
             Input::Registered(result) => self.on_registered(now, result),
             Input::Heartbeat(result) => self.on_heartbeat(now, result),
-            // Where all are on their way out, the last ones have no controller to ask.
+            // When the whole cluster shuts down, the last brokers may have no controller left.
             Input::Unanswered if self.state == State::PendingControlledShutdown => self.shut_down(),
             Input::Unanswered => self.fail(now),
             Input::Deadline => {}
@@ -247,8 +247,8 @@ impl Lifecycle {
     }
 
     fn on_heartbeat(&mut self, now: Timestamp, result: Result<Answer, ErrorCode>) {
-        let answer = match result {
-            Ok(answer) => answer,
+        let response = match result {
+            Ok(response) => response,
             Err(code) => {
                 if matches!(code, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) {
                     self.is_registered = false;
@@ -257,8 +257,8 @@ impl Lifecycle {
             }
         };
         match self.state {
-            State::Recovery if self.is_ready && !answer.is_fenced => self.state = State::Running,
-            State::PendingControlledShutdown if answer.should_shut_down => return self.shut_down(),
+            State::Recovery if self.is_ready && !response.is_fenced => self.state = State::Running,
+            State::PendingControlledShutdown if response.should_shut_down => return self.shut_down(),
             _ => {}
         }
         let pause_ms = match self.state {
@@ -268,7 +268,7 @@ impl Lifecycle {
         self.answered(now, pause_ms);
     }
 
-    /// An exchange came to nothing: no news makes the next one come sooner.
+    /// Schedules a retry after a failed request. Pending changes do not shorten the backoff.
     fn fail(&mut self, now: Timestamp) {
         self.has_news = false;
         let interval_ms = self.settings.heartbeat_interval_ms;
@@ -284,7 +284,7 @@ impl Lifecycle {
         }
     }
 
-    /// There is something to say now.
+    /// Makes the next request due immediately, or as soon as the request in flight completes.
     fn hurry(&mut self, now: Timestamp) {
         if self.in_flight {
             self.has_news = true;

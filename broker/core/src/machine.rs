@@ -1,27 +1,29 @@
-//! The shape of every replicated state machine: groups, transactions, the controller.
+//! The interface of every replicated state machine: groups, transactions and the controller.
 //!
-//! The shell calls [`Machine::handle`], appends the records of the [`Outcome`], and only then gives each of them to
-//! [`Machine::replay`], the one way in which durable state changes. Replies leave when what was appended before them is
-//! committed, those without records included, and so do effects: what the shell is to do elsewhere. A refused append
-//! changes nothing durable; lost leadership drops the machine and the next leader rebuilds it by replaying the log. After
-//! that the machine names every effect again that its state still asks for.
+//! The server calls [`Machine::handle`], appends the records of the [`Outcome`], and only then passes each record to
+//! [`Machine::replay`]. Replay is the only way in which durable state changes. Replies are released once everything appended
+//! before them is committed, even if their own step has no records. The same holds for effects, which are actions that the server
+//! performs outside the machine.
+//!
+//! A rejected append changes no durable state. When leadership is lost, the machine is dropped, and the next leader rebuilds it
+//! by replaying the log. The rebuilt machine then reports again every effect that its state still requires.
 
 use std::convert::Infallible;
 
 use milena_protocol::Timestamp;
 
-/// Names a caller whose answer is not known yet.
+/// Identifies a call, so that its reply can be delivered by a later step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub u64);
 
-/// What a step asks of the shell: append these records, then answer these callers.
+/// The result of a step: records to append, then replies to send and effects to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome<Rec, Reply, Effect = Infallible> {
-    /// To be appended as one unit, in this order.
+    /// The records to append atomically, in this order.
     pub records: Vec<Rec>,
-    /// To be released once the records, and all appended before them, are committed.
+    /// The replies to send once these records and all earlier ones are committed.
     pub replies: Vec<(Ticket, Reply)>,
-    /// To be carried out then, too.
+    /// The effects to execute when the replies are sent.
     pub effects: Vec<Effect>,
 }
 
@@ -32,67 +34,67 @@ impl<Rec, Reply, Effect> Default for Outcome<Rec, Reply, Effect> {
 }
 
 impl<Rec, Reply, Effect> Outcome<Rec, Reply, Effect> {
-    /// An answer that changes nothing.
-    pub fn reply(ticket: Ticket, reply: Reply) -> Self {
-        Self { replies: vec![(ticket, reply)], ..Self::default() }
+    /// Creates an outcome with one reply and no records.
+    pub fn reply(call_id: Ticket, reply: Reply) -> Self {
+        Self { replies: vec![(call_id, reply)], ..Self::default() }
     }
 }
 
 /// A state machine whose durable state is the replay of a log.
 pub trait Machine {
-    /// What callers ask.
+    /// The request type.
     type Request;
-    /// What the log holds.
+    /// The type of the records in the log.
     type Record;
-    /// What callers are told.
+    /// The reply type.
     type Reply;
-    /// What happens elsewhere.
+    /// The type of actions that the caller performs outside the machine.
     type Effect;
 
-    /// Decides on a request. Durable state stays as it is until the records come back through `replay`.
+    /// Handles a request. Durable state does not change until the returned records are passed to `replay`.
     fn handle(
         &mut self,
         now: Timestamp,
-        ticket: Ticket,
+        call_id: Ticket,
         request: Self::Request,
     ) -> Outcome<Self::Record, Self::Reply, Self::Effect>;
 
-    /// Takes in a record that is in the log.
+    /// Applies a record that is in the log.
     fn replay(&mut self, record: &Self::Record);
 
-    /// When `on_deadline` is due; `None` while nothing is waited for.
+    /// Returns the time at which `on_deadline` is due, or `None` if no timer is running.
     fn next_deadline(&self) -> Option<Timestamp>;
 
-    /// Does what time has made due. May be called early or late.
+    /// Runs the work that is due at `now`. It is safe to call this early or late.
     ///
     /// The caller may drop the effects of an outcome without records, so a later call must report them again.
     fn on_deadline(&mut self, now: Timestamp) -> Outcome<Self::Record, Self::Reply, Self::Effect>;
 }
 
-/// A request of a machine, and the type of its answer.
+/// A request to a machine with a statically known response type.
 pub trait Question<M: Machine> {
-    /// What the caller gets.
+    /// The response type.
     type Answer;
 
-    /// The request, as the machine takes it.
+    /// Converts this value to the machine's request type.
     fn into_request(self) -> M::Request;
 
-    /// Takes the answer out of a reply; `None` out of the reply to another request.
+    /// Extracts the response from a reply. Returns `None` if the reply belongs to another request type.
     fn answer(reply: M::Reply) -> Option<Self::Answer>;
 }
 
-/// Says which request of a machine a type is, which reply answers it, and what the caller gets of that.
+/// Implements [`Question`] for each listed type, from its request variant, its reply pattern and its response type.
 macro_rules! questions {
-    ($machine:ty: $($question:ident($it:ident) => $request:expr, $reply:pat => $value:expr, $answer:ty;)*) => {$(
+    ($machine:ty: $($question:ident($it:ident) => $request:expr, $reply:pat => $value:expr, $response:ty;)*) => {$(
         impl $crate::machine::Question<$machine> for $question {
-            type Answer = $answer;
+            type Answer = $response;
 
             fn into_request(self) -> <$machine as $crate::machine::Machine>::Request {
                 let $it = self;
                 $request
             }
 
-            fn answer(reply: <$machine as $crate::machine::Machine>::Reply) -> Option<$answer> {
+            fn answer(reply: <$machine as $crate::machine::Machine>::Reply) -> Option<$response> {
                 if let $reply = reply { Some($value) } else { None }
             }
         }

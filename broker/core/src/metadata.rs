@@ -1,8 +1,8 @@
-//! Cluster metadata as values: an immutable image, the replay of the metadata log into it, and what changed between two.
+//! Cluster metadata: an immutable image, the replay of the metadata log into it, and the delta between two images.
 //!
-//! [`MetadataImage`] is cheap to clone: its maps share what did not change. [`MetadataLoader`] replays records and
-//! hides metadata transactions until they end. [`MetadataDelta::between`] tells a broker what to do about a new image.
-//! Records that nothing here acts on are kept, so that snapshots carry them on.
+//! [`MetadataImage`] is cheap to clone, because its maps share unchanged entries. [`MetadataLoader`] replays records and hides
+//! metadata transactions until they end. [`MetadataDelta::between`] computes the changes that a broker must act on. Records that
+//! this crate does not interpret are retained, so that snapshots include them.
 //!
 //! Source: KIP-631 and the `*Record.json` schemas of Apache Kafka 4.3; `MetadataImage` and `MetadataLoader` for the
 //! shape.

@@ -1,24 +1,24 @@
-//! One replica of a partition as its leader sees it: epoch, high watermark, followers' progress, producers.
+//! The replication state of one partition replica: leader epoch, high watermark, follower progress and producers.
 //!
 //! | call | when | effect |
 //! |---|---|---|
 //! | [`Replica::restore`], [`Replica::apply`] ... | a log is opened | producers, log end and high watermark are rebuilt |
-//! | [`Replica::lead`] | the metadata image names this node as leader | appends are possible in that epoch |
-//! | [`Replica::follow`] | it names another | what that leader has is appended, what it has not is cut off |
-//! | [`Replica::resign`] | it names nobody, or the end has come | appends are refused |
-//! | [`Replica::plan_append`] | a batch is to be appended | none; says where it goes, or that it is there already |
-//! | [`Replica::apply`] | the planned batch is in the log | log end, producers, high watermark move |
-//! | [`Replica::hold`], [`Replica::release`] | a batch must be synced before it counts; it was | high watermark stops there, and moves on |
-//! | [`Replica::plan_new_start`] | records are to be deleted | none; says where the log may start |
-//! | [`Replica::fetched`], [`Replica::shrink`] ... | a follower fetched, or did not | high watermark and ISR may move ([`isr`]) |
-//! | [`Replica::apply`], [`Replica::truncated`], [`Replica::learn_high_watermark`] | this follower fetched | the log follows the leader's |
+//! | [`Replica::lead`] | the metadata image makes this node the leader | appends are accepted in that epoch |
+//! | [`Replica::follow`] | another node is the leader | the leader's records are appended; diverging ones are truncated |
+//! | [`Replica::resign`] | there is no leader, or the replica stops | appends are rejected |
+//! | [`Replica::plan_append`] | before an append | none; returns the batch's offset, or that it is a duplicate |
+//! | [`Replica::apply`] | the planned batch is in the log | log end, producers and high watermark advance |
+//! | [`Replica::hold`], [`Replica::release`] | before and after a required sync | the high watermark waits for the sync |
+//! | [`Replica::plan_new_start`] | before records are deleted | none; returns the new log start offset |
+//! | [`Replica::fetched`], [`Replica::shrink`] ... | a follower fetches or lags | high watermark and ISR may change ([`isr`]) |
+//! | [`Replica::apply`], [`Replica::truncated`], [`Replica::learn_high_watermark`] | this follower fetched | its log is updated |
 //!
-//! The high watermark of a leader is the smallest log end of the ISR. It waits, too, for a follower that is about to join
-//! it, and does not move while fewer replicas than `min.insync.replicas` are in the ISR (KIP-966): what is committed is
-//! on that many. It never moves back but where a log is cut off.
+//! A leader's high watermark is the smallest log end offset in the ISR. It also waits for a follower that is about to join the
+//! ISR. It does not advance while the ISR is smaller than `min.insync.replicas` (KIP-966), so committed records are always on at
+//! least that many replicas. It moves back only when the log is truncated.
 //!
-//! The shell holds one lock around plan, append and apply, so a plan is never stale when it is applied, and an append
-//! that the disk refused changes nothing. Source: `Partition` and `UnifiedLog` of Apache Kafka, KIP-98, KIP-101.
+//! The server holds one lock across plan, append and apply. A plan is therefore never stale when it is applied, and an append
+//! that fails on disk changes nothing. Source: `Partition` and `UnifiedLog` of Apache Kafka, KIP-98, KIP-101.
 
 use milena_protocol::records::BatchHeader;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -38,35 +38,35 @@ use followers::Follower;
 use isr::Pending;
 use producers::Sequenced;
 
-/// Who asks for an append.
+/// The origin of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A producer that waits for `acks=all` or does not.
+    /// A producer client.
     Client {
-        /// The append needs `min.insync.replicas` in sync.
+        /// True for `acks=all`, which requires `min.insync.replicas` replicas in the ISR.
         acks_all: bool,
-        /// What shows that the transaction of the batch is known.
+        /// How to verify the batch's transaction.
         transaction: TransactionTerms,
     },
     /// A coordinator of this broker. Sequences are not checked; `min.insync.replicas` is.
     Coordinator,
-    /// The same, for a part of a transaction.
+    /// A coordinator of this broker that writes as part of a transaction.
     Transaction {
-        /// As [`Replica::guard`] gave it.
+        /// The verification guard from [`Replica::guard`].
         guard: u64,
     },
-    /// The coordinator of a transaction, that ends it.
+    /// A transaction coordinator that writes a commit or abort marker.
     Marker(Marker),
 }
 
-/// How a batch of a transaction is checked.
+/// The parameters for verifying a transactional batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TransactionTerms {
-    /// What [`Replica::guard`] gave, once the coordinator has agreed.
+    /// The verification guard from [`Replica::guard`], set after the coordinator has confirmed the transaction.
     pub guard: Option<u64>,
-    /// Nobody asks the coordinator: `transaction.partition.verification.enable` is false.
+    /// True if verification is disabled by `transaction.partition.verification.enable`.
     pub is_unchecked: bool,
-    /// The producer speaks version 2 of the protocol.
+    /// True if the producer uses version 2 of the transaction protocol, where its first sequence must be 0.
     pub begins_at_zero: bool,
 }
 
@@ -76,26 +76,26 @@ impl AppendOrigin {
     }
 }
 
-/// What is to happen to a batch.
+/// The decision for a batch that is to be appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendPlan {
-    /// Append it with this stamp, then apply.
+    /// Append the batch with this offset and epoch, then call `apply`.
     Append {
         /// The offset of its first record.
         base_offset: Offset,
         /// The epoch of this leader.
         leader_epoch: LeaderEpoch,
     },
-    /// It is in the log since its first try: answer as then.
+    /// The batch is a retry and is already in the log. Respond with its original offset and timestamp.
     Duplicate(BatchMetadata),
 }
 
-/// A leadership, as the metadata image states it.
+/// The partition state of a leader, taken from the metadata image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leadership {
-    /// Grows with every leader.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Grows with every change of the partition.
+    /// Increases with every change of the partition.
     pub partition_epoch: i32,
     /// All replicas, this one included.
     pub replicas: Vec<NodeId>,
@@ -103,10 +103,10 @@ pub struct Leadership {
     pub isr: Vec<NodeId>,
 }
 
-/// What the configuration asks of the replicas of a partition.
+/// The replication settings of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaRules {
-    /// `min.insync.replicas`; counts no more than there are replicas.
+    /// `min.insync.replicas`. It is capped at the number of replicas when used.
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub lag_ms_max: i64,
@@ -120,29 +120,29 @@ pub struct Replica {
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,
     leadership: Option<Leadership>,
-    /// Another replica leads in `leader_epoch`.
+    /// True if another replica is the leader in `leader_epoch`.
     is_follower: bool,
-    /// The log end when this leader's epoch began.
+    /// The log end offset at the start of this leader's epoch.
     epoch_start: Offset,
-    /// Of a leader: the first epoch since it did not lead, or may not have.
+    /// Leader only: the epoch since which this replica is known to have led without interruption.
     led_since: LeaderEpoch,
-    /// Of a leader: the other replicas.
+    /// Leader only: the other replicas.
     followers: Vec<Follower>,
-    /// Of a leader: a change of the ISR that the controller has not answered.
+    /// Leader only: an ISR change that awaits the controller's response.
     pending: Option<Pending>,
     log_end: Offset,
     high_watermark: Offset,
-    /// From here on this replica's own records may not count yet: the disk does not have them.
+    /// The first offset that is not synced to disk yet. The high watermark must not pass it.
     held_from: Option<Offset>,
     producers: Producers,
 }
 
 impl Replica {
-    /// A replica on node `node_id` whose log ends at `log_end`, neither leader nor follower yet.
-    pub fn new(node_id: NodeId, log_end: Offset, rules: ReplicaRules) -> Self {
+    /// Creates a replica on node `node_id` whose log ends at `log_end`. It is neither leader nor follower yet.
+    pub fn new(node_id: NodeId, log_end: Offset, settings: ReplicaRules) -> Self {
         Self {
             node_id,
-            rules,
+            rules: settings,
             leader_epoch: LeaderEpoch(-1),
             partition_epoch: -1,
             leadership: None,
@@ -158,115 +158,118 @@ impl Replica {
         }
     }
 
-    /// Takes in a producer of a snapshot.
-    pub fn restore(&mut self, restored: Restored) {
-        self.producers.restore(restored);
+    /// Restores a producer from a snapshot.
+    pub fn restore(&mut self, entry: Restored) {
+        self.producers.restore(entry);
     }
 
-    /// Whether the batch, refused for its sequence, may be a retry of one that is in the log and that no snapshot told of.
-    /// [`Replica::recall`] wants to see the newest batches of the log then, once for all producers.
+    /// Returns true if a batch that was rejected for its sequence may be a retry of a batch that is in the log but not in the
+    /// snapshot. The caller must then pass the newest batches of the log to [`Replica::recall`]. This happens at most once, for
+    /// all producers together.
     pub fn may_recall(&mut self, header: &BatchHeader) -> bool {
         self.producers.may_recall(header)
     }
 
-    /// Remembers a batch of the log, if it is one of the last of its producer; the newest come first.
+    /// Caches a batch from the log if it is among the last batches of its producer. Pass the newest batches first.
     pub fn recall(&mut self, header: &BatchHeader) {
         self.producers.recall(header);
     }
 
-    /// Finds the transactions whose markers are not committed among the batches before a snapshot; the oldest come first.
+    /// Scans batches from before a snapshot for transactions whose markers are not committed yet. `headers` must be in log order.
     pub fn recall_endings(&mut self, headers: &[BatchHeader]) {
         self.producers.recall_endings(headers);
         self.producers.committed(self.high_watermark);
     }
 
-    /// Takes over what the last run knew to be committed. The log may end before it after a crash.
+    /// Restores the high watermark from before a restart. It is capped at the log end offset, which may be lower after a crash.
     pub fn restore_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));
         self.producers.committed(self.high_watermark);
     }
 
-    /// Whether this replica leads.
+    /// Returns true if this replica is the leader.
     pub fn is_leader(&self) -> bool {
         self.leadership.is_some()
     }
 
-    /// Whether this replica leads others.
+    /// Returns true if this replica is the leader and has followers.
     pub fn has_followers(&self) -> bool {
         !self.followers.is_empty()
     }
 
-    /// Whether another replica leads.
+    /// Returns true if this replica follows another leader.
     pub fn is_follower(&self) -> bool {
         self.is_follower
     }
 
-    /// Of a leader: its log end when its epoch began. Before the high watermark has reached it, the end of what is
-    /// committed is not known.
+    /// Returns the log end offset at the start of this leader's epoch, or `None` if this is not the leader. Until the high
+    /// watermark reaches it, the leader does not know how many records are committed.
     pub fn epoch_start(&self) -> Option<Offset> {
         self.is_leader().then_some(self.epoch_start)
     }
 
-    /// Of a leader: the first epoch since it did not lead, or may not have. What was appended in it and later is still in
-    /// the log.
+    /// Returns the epoch since which this replica is known to have led without interruption, or `None` if it is not the leader.
+    /// All records that were appended since that epoch are still in the log.
     pub fn led_since(&self) -> Option<LeaderEpoch> {
         self.is_leader().then_some(self.led_since)
     }
 
-    /// Of a leader: where the logs of its live followers start at the earliest; -1 if one has not told.
+    /// Returns the lowest log start offset of the live followers. It is -1 if one of them has not fetched yet.
     pub fn followers_start(&self) -> Option<Offset> {
         let live = self.followers.iter().filter(|follower| follower.live.is_some());
         live.map(|follower| follower.log_start).min()
     }
 
-    /// Of a leader: the in-sync replicas.
+    /// Returns the ISR. It is empty if this replica is not the leader.
     pub fn isr(&self) -> &[NodeId] {
         self.leadership.as_ref().map_or(&[], |leadership| &leadership.isr)
     }
 
-    /// Of a leader: each follower and the range of offsets that its log has.
+    /// Iterates over the followers, each with its log start and end offsets.
     pub fn follower_logs(&self) -> impl Iterator<Item = (NodeId, std::ops::RangeInclusive<Offset>)> {
         self.followers.iter().map(|follower| (follower.node, follower.log_start..=follower.log_end))
     }
 
-    /// The newest epoch this replica knows of.
+    /// Returns the latest leader epoch that this replica has seen.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// The offset after the last record that every in-sync replica has.
+    /// Returns the offset after the last record that all in-sync replicas have.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Where readers of committed records stop: at the first open transaction.
+    /// Returns the offset at which `read_committed` consumers stop: the start of the first open transaction, or the high
+    /// watermark.
     pub fn last_stable_offset(&self) -> Offset {
         let unstable = self.producers.first_unstable_offset();
         unstable.map_or(self.high_watermark, |unstable| unstable.min(self.high_watermark))
     }
 
-    /// The offset that the next record gets.
+    /// Returns the log end offset.
     pub fn log_end(&self) -> Offset {
         self.log_end
     }
 
-    /// The producers known to this replica.
+    /// Returns the producer state of this replica.
     pub fn producers(&self) -> &Producers {
         &self.producers
     }
 
-    /// [`check_leader`] with what this replica knows.
+    /// Calls [`check_leader`] with this replica's epoch and role.
     ///
     /// # Errors
-    /// As there.
-    pub fn check_leader(&self, believed: LeaderEpoch) -> Result<(), ErrorCode> {
-        check_leader(believed, self.leader_epoch, self.is_leader())
+    /// The same as for [`check_leader`].
+    pub fn check_leader(&self, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        check_leader(client_epoch, self.leader_epoch, self.is_leader())
     }
 
-    /// Decides where a batch goes. Its base offset and leader epoch are still its writer's.
+    /// Validates a batch and decides its offset. The base offset and leader epoch in `header` are still those that the writer
+    /// sent.
     ///
     /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER`, `NOT_ENOUGH_REPLICAS`, and those of a producer's sequence:
+    /// `NOT_LEADER_OR_FOLLOWER`, `NOT_ENOUGH_REPLICAS`, and the errors of the producer sequence check:
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`.
     pub fn plan_append(&self, header: &BatchHeader, origin: AppendOrigin) -> Result<AppendPlan, ErrorCode> {
         let leadership = self.leadership.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?;
@@ -301,14 +304,14 @@ impl Replica {
         Ok(AppendPlan::Append { base_offset: self.log_end, leader_epoch: leadership.epoch })
     }
 
-    /// Takes in that the batch was refused with `NOT_ENOUGH_REPLICAS` and will be sent again: what its producer sent
-    /// behind it must not come in before.
+    /// Records that the batch was rejected with `NOT_ENOUGH_REPLICAS` and will be retried. Later batches of the same producer
+    /// must not be accepted before it.
     pub fn expect(&mut self, header: &BatchHeader, now: Timestamp) {
         self.producers.expect(header, now);
     }
 
-    /// What a producer must show to append the first batch of a transaction, which has this sequence, once the coordinator has
-    /// agreed; `None` where a transaction is open.
+    /// Returns the verification guard for the first batch of a transaction, which starts at `sequence`. The append must present
+    /// it after the coordinator has confirmed the transaction. Returns `None` if the transaction is already open.
     pub fn guard(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
@@ -318,13 +321,13 @@ impl Replica {
         self.producers.guard(producer, sequence, now)
     }
 
-    /// Notes who wrote a marker that is in the log.
+    /// Records the coordinator epoch of a marker that was appended.
     pub fn marked(&mut self, header: &BatchHeader, marker: Marker) {
         self.producers.marked(header, marker);
     }
 
-    /// Applies a batch that is in the log at `base_offset`: after an append of a leader or a follower, or in a replay. `now`
-    /// counts as the time at which its producer was last seen.
+    /// Applies a batch that is in the log at `base_offset`, after a leader or follower append or during replay. `now` is recorded
+    /// as the producer's last activity.
     pub fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) {
         self.producers.apply(header, base_offset, now);
         if header.attributes.is_control() && base_offset < self.high_watermark {
@@ -334,58 +337,59 @@ impl Replica {
         self.move_high_watermark(now);
     }
 
-    /// What is appended from now on does not count as committed before [`Replica::release`] says so. To be called
-    /// between a plan and its `apply`.
+    /// Keeps the high watermark from passing the current log end offset until [`Replica::release`] is called. Call this between
+    /// `plan_append` and `apply`.
     pub fn hold(&mut self) {
         self.held_from.get_or_insert(self.log_end);
     }
 
-    /// The disk has every record below `durable_end`.
+    /// Reports that all records below `durable_end` are synced to disk, so the high watermark may advance up to there.
     pub fn release(&mut self, durable_end: Offset, now: Timestamp) {
         let is_behind = durable_end < self.log_end;
         self.held_from = self.held_from.filter(|_| is_behind).map(|from| from.max(durable_end));
         self.move_high_watermark(now);
     }
 
-    /// The first record that does not count yet.
+    /// Returns the first offset that waits for a sync, if any.
     pub fn held_from(&self) -> Option<Offset> {
         self.held_from
     }
 
-    /// Decides where the log starts after records below `wanted` were deleted; -1 stands for the high watermark.
+    /// Validates a request to delete the records before an offset and returns the new log start offset. -1 means the high
+    /// watermark.
     ///
     /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER`; `POLICY_VIOLATION` where the topic is `compacted_only`; `OFFSET_OUT_OF_RANGE` beyond
-    /// the high watermark and below zero.
-    pub fn plan_new_start(&self, wanted: Offset, compacted_only: bool) -> Result<Offset, ErrorCode> {
+    /// `NOT_LEADER_OR_FOLLOWER`; `POLICY_VIOLATION` if the topic is `compacted_only`; `OFFSET_OUT_OF_RANGE` if the offset is
+    /// negative or above the high watermark.
+    pub fn plan_new_start(&self, requested: Offset, compacted_only: bool) -> Result<Offset, ErrorCode> {
         if !self.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         if compacted_only {
             return Err(ErrorCode::PolicyViolation);
         }
-        let offset = if wanted == Offset::NONE { self.high_watermark } else { wanted };
+        let offset = if requested == Offset::NONE { self.high_watermark } else { requested };
         let is_committed = (Offset::ZERO..=self.high_watermark).contains(&offset);
         is_committed.then_some(offset).ok_or(ErrorCode::OffsetOutOfRange)
     }
 
-    /// Whether as many replicas are in sync as `acks=all` asks for, after its records were appended.
+    /// Returns true if enough replicas are in sync to acknowledge an `acks=all` write that was already appended.
     pub fn has_enough_in_sync(&self) -> bool {
         let enough = |leadership| self.has_enough(leadership, self.maximal_isr_len(leadership));
         self.leadership.as_ref().is_some_and(enough)
     }
 
-    /// Whether this replica leads and another is not in sync.
+    /// Returns true if this replica is the leader and some replica is not in the ISR.
     pub fn is_under_replicated(&self) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.isr.len() < leadership.replicas.len())
     }
 
-    /// Whether this replica leads and fewer are in sync than `acks=all` asks for.
+    /// Returns true if this replica is the leader and the ISR is smaller than `min.insync.replicas`.
     pub fn is_under_min_isr(&self) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| !self.has_enough(leadership, leadership.isr.len()))
     }
 
-    /// Whether this replica leads and just as many are in sync as `acks=all` asks for.
+    /// Returns true if this replica is the leader and the ISR size equals `min.insync.replicas`.
     pub fn is_at_min_isr(&self) -> bool {
         let is_at = |leadership: &Leadership| leadership.isr.len() == self.min_isr(leadership);
         self.leadership.as_ref().is_some_and(is_at)
@@ -399,9 +403,9 @@ impl Replica {
         self.rules.min_insync_replicas.min(leadership.replicas.len())
     }
 
-    /// Forgets producers that were silent for `silence_ms_max`.
-    pub fn expire_producers(&mut self, now: Timestamp, silence_ms_max: i64) {
-        self.producers.expire(now, silence_ms_max);
+    /// Removes the producers that have been idle for at least the given time.
+    pub fn expire_producers(&mut self, now: Timestamp, idle_ms_max: i64) {
+        self.producers.expire(now, idle_ms_max);
     }
 
     fn move_high_watermark(&mut self, now: Timestamp) {
@@ -426,17 +430,17 @@ impl Replica {
     }
 }
 
-/// Compares the epoch a client believes in with the one this replica knows (KIP-320), and that it leads. -1 is not
-/// compared.
+/// Validates the client's leader epoch against this replica's epoch (KIP-320), and checks that this replica is the leader. A
+/// client epoch of -1 is not compared.
 ///
 /// # Errors
-/// `FENCED_LEADER_EPOCH` where the client is behind, `UNKNOWN_LEADER_EPOCH` where it is ahead,
+/// `FENCED_LEADER_EPOCH` if the client's epoch is older, `UNKNOWN_LEADER_EPOCH` if it is newer, or
 /// `NOT_LEADER_OR_FOLLOWER`.
-pub fn check_leader(believed: LeaderEpoch, known: LeaderEpoch, is_leader: bool) -> Result<(), ErrorCode> {
-    if believed != LeaderEpoch::NONE && believed < known {
+pub fn check_leader(client_epoch: LeaderEpoch, known: LeaderEpoch, is_leader: bool) -> Result<(), ErrorCode> {
+    if client_epoch != LeaderEpoch::NONE && client_epoch < known {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
-    if believed.0 >= 0 && believed > known {
+    if client_epoch.0 >= 0 && client_epoch > known {
         return Err(ErrorCode::UnknownLeaderEpoch);
     }
     if is_leader { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }

@@ -1,9 +1,9 @@
-//! Where the replicas of new partitions go: spread over racks first, then evenly over brokers.
+//! Places the replicas of new partitions, spreading them first over racks and then evenly over brokers.
 //!
-//! Each partition takes the least loaded broker as its leader and then, for every further replica, a broker of the rack
-//! that the partition uses least, the least loaded one within. Load is counted over the partitions placed in one call,
-//! so that a broker that has just joined is not flooded. Ties go to the broker that comes first after a random start.
-//! Fenced brokers lead nothing and get replicas only where the unfenced ones do not suffice.
+//! The least loaded broker becomes the leader of a partition. Each further replica goes to the least loaded broker in the rack
+//! that the partition uses least. Load counts only the partitions placed in the same call, so a broker that has just joined does
+//! not receive all new replicas. Ties are broken in broker order, from a random start. Fenced brokers never lead, and get
+//! replicas only if there are not enough unfenced brokers.
 
 use bytestring::ByteString;
 use milena_protocol::NodeId;
@@ -14,15 +14,15 @@ mod tests;
 /// A broker that may get replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its id.
+    /// The broker id.
     pub id: NodeId,
-    /// Its rack; brokers without one share a rack.
+    /// The broker's rack. All brokers without a rack count as one rack.
     pub rack: Option<ByteString>,
-    /// Whether it is fenced now.
+    /// Whether the broker is fenced.
     pub fenced: bool,
 }
 
-/// Why replicas cannot be placed: what Apache Kafka says.
+/// The reason why replicas cannot be placed, with Apache Kafka's message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// There are fewer brokers than replicas.
@@ -31,9 +31,9 @@ pub enum PlacementError {
          because only {registered} broker(s) are registered or some brokers have all their log directories cordoned."
     )]
     TooFewBrokers {
-        /// Replicas that were asked for.
+        /// The requested replication factor.
         wanted: usize,
-        /// Brokers that take replicas.
+        /// The number of brokers that accept replicas.
         registered: usize,
     },
     /// No broker could lead.
@@ -41,7 +41,7 @@ pub enum PlacementError {
         "Unable to replicate the partition {wanted} time(s): All brokers are currently fenced, or have all their log directories cordoned."
     )]
     AllFenced {
-        /// Replicas that were asked for.
+        /// The requested replication factor.
         wanted: usize,
     },
 }
@@ -52,7 +52,7 @@ struct Load {
     replicas: usize,
 }
 
-/// Places `partitions` partitions of `replicas` replicas each; `random` turns the order in which ties are broken.
+/// Places `partitions` partitions with `replicas` replicas each. `random` rotates the order in which ties are broken.
 pub fn place(
     candidates: &[Candidate],
     partitions: usize,
@@ -70,7 +70,7 @@ pub fn place(
     Ok((0..partitions).map(|_| place_one(&order, &mut loads, replicas)).collect())
 }
 
-/// The candidates with their racks taking turns, rotated by `random`.
+/// Orders the candidates so that their racks alternate, and rotates the order by `random`.
 fn interleaved(candidates: &[Candidate], random: u64) -> Vec<&Candidate> {
     let mut ranked: Vec<(usize, &Candidate)> = Vec::with_capacity(candidates.len());
     for candidate in candidates {

@@ -1,4 +1,4 @@
-//! Who speaks: the name under which a connection is known to access control, quotas and audit.
+//! The principal of a connection, which identifies it for authorization, quotas and audit.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -7,7 +7,7 @@ use bytestring::ByteString;
 
 pub mod mapping;
 
-/// The type of principals that clients have.
+/// The principal type of clients.
 pub const USER: ByteString = ByteString::from_static("User");
 
 static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
@@ -17,29 +17,29 @@ static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYM
 pub struct Principal {
     /// `User` for every client.
     pub kind: ByteString,
-    /// Its name.
+    /// The principal's name.
     pub name: ByteString,
-    /// Whether it logged in by a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub by_token: bool,
 }
 
 impl Principal {
-    /// The user called `name`.
+    /// Returns the principal of the user `name`.
     pub fn user(name: impl Into<ByteString>) -> Self {
         Self { kind: USER, name: name.into(), by_token: false }
     }
 
-    /// A client that nobody knows.
+    /// Returns the principal of an unauthenticated client.
     pub fn anonymous() -> &'static Self {
         &ANONYMOUS
     }
 
-    /// Whether both are one user, however they logged in.
+    /// Returns true if both principals are the same user, regardless of how they authenticated.
     pub fn is_same_user(&self, other: &Self) -> bool {
         (&self.kind, &self.name) == (&other.kind, &other.name)
     }
 
-    /// Reads `User:alice`.
+    /// Parses a principal such as `User:alice`.
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':').filter(|(kind, _)| !kind.is_empty())?;
         Some(Self { kind: kind.into(), name: name.into(), by_token: false })

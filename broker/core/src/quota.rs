@@ -1,4 +1,4 @@
-//! Limits on what clients may use of a broker: bytes, time, changes, connections; and on what replicas may.
+//! Quotas: limits on clients (bytes, request time, controller mutations, connections) and on replication.
 
 mod accounts;
 mod bucket;

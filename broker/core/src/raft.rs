@@ -1,29 +1,29 @@
 //! One replica of the metadata quorum: elections, replication and commits of KRaft, as a pure state machine.
 //!
-//! `step(now, log, input)` answers with [`Output`]s that the shell executes in order before the next step; an
-//! [`Output::Persist`] is on the disk before anything after it happens. Bytes of records pass through unread: the shell
-//! reads and writes the log, and tells what is flushed ([`Input::Flushed`]) and which voters it names
-//! ([`Input::Voters`]).
+//! `step(now, log, input)` returns [`Output`]s that the caller executes in order before the next step. An [`Output::Persist`]
+//! must be on disk before any later output is executed. The state machine does not read records: the caller reads and writes the
+//! log, and reports the flushed offset ([`Input::Flushed`]) and voter records ([`Input::Voters`]).
 //!
 //! | from | trigger | to |
 //! |---|---|---|
-//! | start | a leader other than this node is known, with its address | follower of it |
-//! | start | otherwise | a voter is prospective at once, others unattached |
-//! | unattached | election timeout, voters only, and those whose removal is not committed | prospective: asks for pre-votes, the epoch stays (KIP-996) |
-//! | prospective | majority of pre-votes | candidate: epoch + 1, votes for itself |
-//! | prospective | timeout, refused by a majority | follower of the leader it knew, else unattached; stands after a random pause |
-//! | candidate | majority of votes | leader: writes a LeaderChangeMessage |
-//! | candidate | timeout; a random pause after it was refused by a majority | prospective |
-//! | leader | no majority of voters fetched for 1.5 fetch timeouts; told to; removed from the voters | resigned: tells the voters |
+//! | start | another node is the known leader and has an address | follower |
+//! | start | otherwise | prospective for a voter, unattached for others |
+//! | unattached | election timeout, for voters (also while their removal is uncommitted) | prospective: requests pre-votes (KIP-996) |
+//! | prospective | a majority grants pre-votes | candidate: epoch + 1, votes for itself |
+//! | prospective | timeout, or a majority rejects | follower of the known leader, else unattached; retries after a random backoff |
+//! | candidate | a majority grants votes | leader: writes a LeaderChangeMessage |
+//! | candidate | timeout, or a random backoff after a majority rejects | prospective |
+//! | leader | no majority fetched for 1.5 fetch timeouts; shutdown; removal from the voters | resigned: notifies the voters |
 //! | resigned | election timeout | unattached, epoch + 1 |
-//! | follower | fetch timeout; the connection to the leader broke; EndQuorumEpoch and its pause | prospective (voters), else it looks for another leader |
-//! | any | a leader of this epoch, or of a higher one, is told | follower |
+//! | follower | fetch timeout; lost connection; EndQuorumEpoch and its backoff | prospective; an observer searches for the leader |
+//! | any | a message names a leader of this or a higher epoch | follower |
 //! | any | a higher epoch without a leader | unattached in that epoch |
 //!
-//! A node that is no voter is an observer: it fetches, and never stands. Deliberate differences from Apache Kafka: an
-//! unattached voter asks for pre-votes at once at its start; a broken connection to the leader starts a pre-vote at once,
-//! the first voter before the others; candidates that lost try again after a short random pause. Pre-votes keep all three
-//! from disturbing a leader that lives.
+//! A pre-vote does not change the epoch. A node that is not a voter is an observer: it fetches, but never starts an election.
+//!
+//! Deliberate differences from Apache Kafka: an unattached voter requests pre-votes immediately at startup. A broken connection
+//! to the leader starts a pre-vote immediately, staggered by voter id. A candidate that lost retries after a short random
+//! backoff. Pre-votes keep all three from disrupting a live leader.
 //!
 //! The high watermark is the largest offset that a majority of voters has flushed, once that covers a record of the
 //! leader's own epoch. Source: KIP-595, KIP-630, KIP-853, KIP-996, KIP-1166; `KafkaRaftClient`, `QuorumState` and
@@ -60,10 +60,10 @@ use leader::Leadership;
 use peers::Peers;
 use recovering::Newcomer;
 
-/// No quorum gets here; it is refused, because no epoch could follow it.
+/// The highest epoch. It is rejected because no epoch could follow it, and a real quorum never reaches it.
 const EPOCH_NEVER: LeaderEpoch = LeaderEpoch(i32::MAX);
-/// How far ahead the epoch of another voter may be. No quorum holds so many elections while one of its voters is away, and one
-/// request would otherwise use up all epochs there are.
+/// The maximum distance by which another voter's epoch may be ahead. No real quorum holds that many elections while a voter is
+/// down. Without the limit, a single request could exhaust all epochs.
 const EPOCHS_AHEAD_MAX: i32 = 1 << 20;
 
 /// A replica of the metadata log: a node and the directory that holds it.
@@ -71,30 +71,30 @@ const EPOCHS_AHEAD_MAX: i32 = 1 << 20;
 pub struct ReplicaKey {
     /// The node.
     pub id: NodeId,
-    /// Its metadata log directory; nil where it is not told, as with static voters.
+    /// The id of the node's metadata log directory. It is nil if unknown, as with static voters.
     pub directory_id: Uuid,
 }
 
 impl ReplicaKey {
-    /// Whether both name one replica, as far as they say: a nil directory stands for any.
+    /// Returns true if both keys can identify the same replica. A nil directory id matches any directory.
     pub fn matches(&self, other: &Self) -> bool {
         let either_is_nil = self.directory_id.is_nil() || other.directory_id.is_nil();
         self.id == other.id && (either_is_nil || self.directory_id == other.directory_id)
     }
 }
 
-/// What must survive a restart: Kafka's `quorum-state`.
+/// The election state that must survive a restart, stored in Kafka's `quorum-state` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ElectionState {
     /// The highest epoch that was seen.
     pub epoch: LeaderEpoch,
-    /// Who leads it, as far as is known.
+    /// The leader of that epoch, if known.
     pub leader: Option<NodeId>,
-    /// Whom this node voted for in it.
+    /// The candidate that this node voted for in that epoch.
     pub voted: Option<ReplicaKey>,
 }
 
-/// The end of a log, or what a snapshot covers.
+/// The end offset and last epoch of a log or snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogEnd {
     /// The offset after the last record.
@@ -104,38 +104,38 @@ pub struct LogEnd {
 }
 
 impl LogEnd {
-    /// Whether a log that ends here has at least what one that ends at `other` has.
+    /// Returns true if a log that ends here is at least as up to date as one that ends at `other`.
     pub fn is_up_to_date_with(&self, other: Self) -> bool {
         (self.epoch, self.offset) >= (other.epoch, other.offset)
     }
 }
 
-/// What a leader looks up in its log while it checks where a follower is.
+/// Read access to the log, which the leader needs to validate a follower's position.
 pub trait LogView {
-    /// The first offset that can be read.
+    /// Returns the log start offset.
     fn start_offset(&self) -> Offset;
-    /// The largest epoch at or below `epoch` that has records here, and where it ended; offset and epoch 0 if there is none.
+    /// Returns the largest epoch at or below `epoch` that has records, with its end offset. Both are 0 if there is none.
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> LogEnd;
-    /// What the oldest snapshot covers.
+    /// Returns the end of the oldest snapshot.
     fn earliest_snapshot(&self) -> Option<LogEnd>;
-    /// What the newest snapshot covers.
+    /// Returns the end of the newest snapshot.
     fn latest_snapshot(&self) -> Option<LogEnd>;
 }
 
-/// What this replica is and how patient it is. Times are in milliseconds.
+/// The identity and timeouts of this replica. Times are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// This node.
     pub local: ReplicaKey,
-    /// It has the controller role, so it may become a voter.
+    /// True if the node has the controller role and so may become a voter.
     pub can_vote: bool,
-    /// The listener by which replicas reach each other.
+    /// The name of the listener that replicas use to connect to each other.
     pub listener: ByteString,
-    /// Where this node's controller listeners are reached.
+    /// The addresses of this node's controller listeners.
     pub endpoints: Vec<Endpoint>,
-    /// The levels of `kraft.version` it knows.
+    /// The supported levels of `kraft.version`.
     pub kraft_versions: RangeInclusive<i16>,
-    /// Where a leader is looked for when none is known: `controller.quorum.bootstrap.servers`.
+    /// The addresses used to discover the leader: `controller.quorum.bootstrap.servers`.
     pub bootstrap: Vec<Address>,
     /// `controller.quorum.election.timeout.ms`.
     pub election_timeout_ms: i64,
@@ -149,114 +149,114 @@ pub struct Settings {
     pub retry_backoff_ms: i64,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
-    /// The log was made for this directory, and never had all that its leader had committed: see [`Output::CaughtUp`].
+    /// True if the log was newly created in this directory and has never caught up with a leader. See [`Output::CaughtUp`].
     pub has_new_log: bool,
 }
 
-/// Names a request that was sent.
+/// Identifies an outgoing request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Why a request has no answer.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
-    /// The connection could not be made, or it ended.
+    /// The connection failed or was closed.
     Closed,
-    /// Nothing came in time.
+    /// No response arrived in time.
     TimedOut,
-    /// The other side does not know the request.
+    /// The peer does not support the request.
     Unsupported,
 }
 
-/// What happens to the replica.
+/// An event for the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// The process starts. To be given once, first.
+    /// The process starts. This must be the first input, and must be given only once.
     Start,
-    /// The deadline has come.
+    /// The deadline was reached.
     Deadline,
-    /// Another node asks; [`Output::Answer`] with the ticket answers, now or later.
+    /// A request from another node. An [`Output::Answer`] with the same call id responds to it, in this step or a later one.
     Request {
-        /// Names the caller.
+        /// Identifies the call.
         ticket: Ticket,
-        /// What it asks.
+        /// The request.
         request: PeerRequest,
     },
-    /// A request that was sent has its answer, or never gets one.
+    /// An outgoing request has completed or failed.
     Answered {
-        /// Of [`Output::Send`].
+        /// The id from [`Output::Send`].
         id: RequestId,
-        /// What came of it.
+        /// The response, or the reason why there is none.
         answer: Result<PeerAnswer, Lost>,
     },
-    /// The log is on the disk up to here: after appends, truncation, and a snapshot that was installed.
+    /// The log is flushed to disk up to here. Sent after appends, truncations and the installation of a snapshot.
     Flushed(LogEnd),
-    /// What [`Output::Append`] asked for could not be done: the records were no batches that follow the log.
+    /// An [`Output::Append`] failed because the records were not valid batches that continue the log.
     Rejected,
-    /// The log names the voters from `offset` on, committed or not.
+    /// The log has a voters record at `offset`. It takes effect whether or not it is committed.
     Voters {
-        /// Of the record.
+        /// The offset of the record.
         offset: Offset,
-        /// Everybody who votes.
+        /// The new voter set.
         voters: VoterSet,
     },
-    /// The log was cut: what it said at `end` or behind is gone.
+    /// The log was truncated. All records at or after `end` were removed.
     Truncated {
         /// The new end.
         end: LogEnd,
     },
-    /// This process stops: another voter should lead.
+    /// The process is shutting down, so another voter should become leader.
     Resign,
 }
 
-/// What the shell must do, in order.
+/// An action that the caller must execute. Outputs must be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Write `quorum-state` and sync it.
     Persist(ElectionState),
-    /// Send a request; its answer comes back as [`Input::Answered`].
+    /// Send a request, and report its result as [`Input::Answered`].
     Send {
-        /// Names it.
+        /// Identifies the request.
         id: RequestId,
-        /// Where to.
+        /// The destination.
         to: Address,
-        /// What is asked.
+        /// The request.
         request: PeerRequest,
     },
-    /// Answer a request.
+    /// Respond to a request.
     Answer {
-        /// Of the request.
+        /// The call id of the request.
         ticket: Ticket,
-        /// What to say.
+        /// The response.
         answer: PeerAnswer,
     },
-    /// This node leads: append a LeaderChangeMessage as the first batch of the epoch, and the voters if the log does not
-    /// say who they are; then flush.
+    /// This node became leader. Append a LeaderChangeMessage as the first batch of the epoch, append the voters if the log does
+    /// not have them yet, and flush.
     Lead {
-        /// The epoch it leads.
+        /// The new leader epoch.
         epoch: LeaderEpoch,
-        /// Everybody who votes.
+        /// All voters.
         voters: Vec<ReplicaKey>,
-        /// Who voted for it.
+        /// The voters that voted for this node.
         granting: Vec<ReplicaKey>,
     },
-    /// This node leads no more.
+    /// This node is no longer the leader.
     Resigned,
     /// Append a KRaftVoters record, then flush.
     AppendVoters(VoterSet),
-    /// Append the leader's batches, then flush; or say [`Input::Rejected`].
+    /// Append the leader's batches and flush, or report [`Input::Rejected`].
     Append(Bytes),
-    /// Cut the log where it parts from the leader's, whose part ends here.
+    /// Truncate the log where it diverges from the leader's. The value is the diverging epoch with its end offset on the leader.
     Truncate(LogEnd),
-    /// Store a piece of the leader's snapshot; with the last one, put it in place of the log.
+    /// Store a chunk of the leader's snapshot. After the last chunk, replace the log with the snapshot.
     StoreSnapshot(SnapshotChunk),
-    /// Everything below is committed.
+    /// All records below this offset are committed.
     Commit(Offset),
     /// The leader, its epoch or its address changed.
     LeaderChanged,
-    /// The log is no new one any more ([`Settings::has_new_log`]); on the disk before anything after it happens.
+    /// The log has caught up and is no longer new ([`Settings::has_new_log`]). Persist this before executing later outputs.
     CaughtUp,
-    /// The log contradicts what was committed: the process must end.
+    /// The log contradicts committed data, so the process must exit.
     Fail(String),
 }
 
@@ -275,25 +275,26 @@ enum Role {
 pub struct Raft {
     settings: Settings,
     election: ElectionState,
-    /// Where the leader is reached.
+    /// The leader's endpoints.
     leader_endpoints: Vec<Endpoint>,
     voters: VoterHistory,
-    /// What is flushed.
+    /// The end of the flushed log.
     log_end: LogEnd,
     committed: Offset,
     role: Role,
     peers: Peers,
     random: u64,
-    /// Elections in a row that ended without a leader.
+    /// The number of consecutive elections that ended without a leader.
     failed_elections: u32,
-    /// While the log is a new one.
+    /// Set while the log is new and has not caught up.
     newcomer: Option<Newcomer>,
     is_stopping: bool,
     deadline: Option<Timestamp>,
 }
 
 impl Raft {
-    /// A replica as it was persisted: `log_end` is the end of its recovered log; `seed` feeds its random pauses.
+    /// Creates a replica from its persisted state. `log_end` is the end of the recovered log, and `seed` seeds the random
+    /// backoffs.
     pub fn new(
         settings: Settings,
         election: ElectionState,
@@ -320,53 +321,53 @@ impl Raft {
         }
     }
 
-    /// The epoch this node is in.
+    /// Returns the current epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.election.epoch
     }
 
-    /// Who leads, as far as is known.
+    /// Returns the leader, if it is known.
     pub fn leader(&self) -> Option<NodeId> {
         self.election.leader
     }
 
-    /// Where the leader is reached, if it is known.
+    /// Returns the leader's address, if it is known.
     pub fn leader_address(&self) -> Option<Address> {
         voters::address(&self.leader_endpoints, &self.settings.listener)
     }
 
-    /// Whether this node leads.
+    /// Returns true if this node is the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Everything below is committed.
+    /// Returns the offset below which all records are committed.
     pub fn committed(&self) -> Offset {
         self.committed
     }
 
-    /// Whether this node votes.
+    /// Returns true if this node is a voter.
     pub fn is_voter(&self) -> bool {
         self.settings.can_vote && self.voters.current().contains(&self.settings.local)
     }
 
-    /// Whether this node may be elected. One whose removal is not known to be committed may: it may be the only one whose
-    /// log holds the new set.
+    /// Returns true if this node may start an election. That includes a voter whose removal is not known to be committed, because
+    /// it may be the only node whose log has the new voter set.
     fn may_stand(&self) -> bool {
         self.settings.can_vote && self.voters.any_contains(&self.settings.local)
     }
 
-    /// Everybody who votes, as the log says now.
+    /// Returns the latest voter set in the log.
     pub fn voters(&self) -> &VoterSet {
         self.voters.current()
     }
 
-    /// Everybody who voted when the log ended at `offset`.
+    /// Returns the voter set that was in effect when the log ended at `offset`.
     pub fn voters_at(&self, offset: Offset) -> &VoterSet {
         self.voters.at(offset)
     }
 
-    /// The name of the role, as Kafka's `current-state` metric calls it.
+    /// Returns the name of the role as used in Kafka's `current-state` metric.
     pub fn role_name(&self) -> &'static str {
         match (&self.role, self.is_voter()) {
             (Role::Unattached { .. }, _) if self.election.voted.is_some() => "unattached-voted",
@@ -380,105 +381,105 @@ impl Raft {
         }
     }
 
-    /// When [`Input::Deadline`] is due.
+    /// Returns the time at which [`Input::Deadline`] is due.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.deadline
     }
 
-    /// Takes one input in.
+    /// Handles one input and returns the actions to execute.
     pub fn step(&mut self, now: Timestamp, log: &dyn LogView, input: Input) -> Vec<Output> {
-        let mut turn = Turn { now, log, outputs: Vec::new() };
+        let mut context = Turn { now, log, outputs: Vec::new() };
         let before = (self.election.leader, self.election.epoch, self.leader_address());
         match input {
-            Input::Start => self.start(&mut turn),
+            Input::Start => self.start(&mut context),
             Input::Deadline => {}
-            Input::Request { ticket, request } => self.on_request(&mut turn, ticket, request),
-            Input::Answered { id, answer } => self.on_answer(&mut turn, id, answer),
-            Input::Flushed(end) => self.on_flushed(&mut turn, end),
-            Input::Rejected => self.on_rejected(&turn),
-            Input::Voters { offset, voters } => self.on_voters(&mut turn, offset, voters),
+            Input::Request { ticket: call_id, request } => self.on_request(&mut context, call_id, request),
+            Input::Answered { id, answer: response } => self.on_answer(&mut context, id, response),
+            Input::Flushed(end) => self.on_flushed(&mut context, end),
+            Input::Rejected => self.on_rejected(&context),
+            Input::Voters { offset, voters } => self.on_voters(&mut context, offset, voters),
             Input::Truncated { end } => {
                 self.voters.truncate(end.offset);
                 self.log_end = end;
                 self.truncated();
             }
-            Input::Resign => self.on_stop(&mut turn),
+            Input::Resign => self.on_stop(&mut context),
         }
-        self.poll(&mut turn);
+        self.poll(&mut context);
         if before != (self.election.leader, self.election.epoch, self.leader_address()) {
-            turn.outputs.push(Output::LeaderChanged);
+            context.outputs.push(Output::LeaderChanged);
         }
-        turn.outputs
+        context.outputs
     }
 
-    fn start(&mut self, turn: &mut Turn<'_>) {
+    fn start(&mut self, context: &mut Turn<'_>) {
         let known = self.election.leader.filter(|leader| *leader != self.settings.local.id);
         let endpoints = known.and_then(|id| self.voters.current().by_id(id)).map(|voter| &voter.endpoints);
         match (known, endpoints.cloned()) {
-            (Some(_), Some(endpoints)) => self.follow_known(turn, endpoints),
-            _ if self.may_stand() => self.become_prospective(turn),
+            (Some(_), Some(endpoints)) => self.follow_known(context, endpoints),
+            _ if self.may_stand() => self.become_prospective(context),
             _ => self.role = Role::Unattached { deadline: None },
         }
     }
 
-    /// Does what time has made due, sends what can be sent, and finds the next deadline.
-    fn poll(&mut self, turn: &mut Turn<'_>) {
+    /// Handles expired timers, sends pending requests and computes the next deadline.
+    fn poll(&mut self, context: &mut Turn<'_>) {
         self.deadline = None;
-        self.peers.expire(turn.now);
+        self.peers.expire(context.now);
         let due = match &self.role {
-            Role::Unattached { .. } => self.poll_unattached(turn),
-            Role::Prospective { .. } | Role::Candidate { .. } => self.poll_election(turn),
-            Role::Leader(_) => self.poll_leader(turn),
-            Role::Resigned { .. } => self.poll_resigned(turn),
-            Role::Follower(_) => self.poll_follower(turn),
+            Role::Unattached { .. } => self.poll_unattached(context),
+            Role::Prospective { .. } | Role::Candidate { .. } => self.poll_election(context),
+            Role::Leader(_) => self.poll_leader(context),
+            Role::Resigned { .. } => self.poll_resigned(context),
+            Role::Follower(_) => self.poll_follower(context),
         };
-        // Another role may have begun, with deadlines of its own.
-        if due.is_some_and(|due| due <= turn.now) {
-            return self.poll(turn);
+        // The role may have changed, so poll again for the new role's deadlines.
+        if due.is_some_and(|due| due <= context.now) {
+            return self.poll(context);
         }
-        self.deadline = [due, self.peers.next_deadline(turn.now)].into_iter().flatten().min();
+        self.deadline = [due, self.peers.next_deadline(context.now)].into_iter().flatten().min();
     }
 
-    fn on_rejected(&mut self, turn: &Turn<'_>) {
-        if let Role::Follower(following) = &mut self.role {
-            following.is_appending = false;
+    fn on_rejected(&mut self, context: &Turn<'_>) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.is_appending = false;
         }
         if let Some(address) = self.leader_address() {
-            self.peers.back_off(&address, turn.now, self.settings.retry_backoff_ms);
+            self.peers.back_off(&address, context.now, self.settings.retry_backoff_ms);
         }
     }
 
-    fn on_voters(&mut self, turn: &mut Turn<'_>, offset: Offset, voters: VoterSet) {
+    fn on_voters(&mut self, context: &mut Turn<'_>, offset: Offset, voters: VoterSet) {
         self.voters.record(offset, voters);
-        self.voters_changed(turn, offset);
+        self.voters_changed(context, offset);
     }
 
-    fn on_flushed(&mut self, turn: &mut Turn<'_>, end: LogEnd) {
+    fn on_flushed(&mut self, context: &mut Turn<'_>, end: LogEnd) {
         self.log_end = end;
         if matches!(self.role, Role::Leader(_)) {
-            self.advance_high_watermark(turn);
-            self.serve_parked(turn);
+            self.advance_high_watermark(context);
+            self.serve_parked(context);
         } else {
-            self.appended(turn);
+            self.appended(context);
         }
     }
 
-    fn commit(&mut self, turn: &mut Turn<'_>, offset: Offset) {
+    fn commit(&mut self, context: &mut Turn<'_>, offset: Offset) {
         if offset > self.committed {
             self.committed = offset;
             self.voters.forget_before(offset);
-            turn.outputs.push(Output::Commit(offset));
+            context.outputs.push(Output::Commit(offset));
         }
     }
 
-    fn on_stop(&mut self, turn: &mut Turn<'_>) {
+    fn on_stop(&mut self, context: &mut Turn<'_>) {
         self.is_stopping = true;
         if matches!(self.role, Role::Leader(_)) {
-            self.resign(turn);
+            self.resign(context);
         }
     }
 
-    /// The answer to a request that carries nothing but who leads.
+    /// Returns the common part of a response: the error code and the current leader.
     fn answer(&self, error: ErrorCode) -> Answer {
         Answer {
             error,
@@ -492,11 +493,11 @@ impl Raft {
         }
     }
 
-    fn persist(&self, turn: &mut Turn<'_>) {
-        turn.outputs.push(Output::Persist(self.election));
+    fn persist(&self, context: &mut Turn<'_>) {
+        context.outputs.push(Output::Persist(self.election));
     }
 
-    /// A number below `range`, at least 0.
+    /// Returns a random number in `0..range`.
     fn random_below(&mut self, range: i64) -> i64 {
         self.random =
             self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -504,14 +505,14 @@ impl Raft {
         i64::try_from((self.random >> 33) % range).unwrap_or_default()
     }
 
-    /// Between one and two election timeouts from now.
+    /// Returns a random time between one and two election timeouts from now.
     fn election_deadline(&mut self, now: Timestamp) -> Timestamp {
         let timeout_ms = self.settings.election_timeout_ms.max(1);
         now.plus_ms(timeout_ms + self.random_below(timeout_ms))
     }
 }
 
-/// One step: the clock, the log, and what comes of it.
+/// The context of one step: the current time, the log, and the outputs so far.
 struct Turn<'a> {
     now: Timestamp,
     log: &'a dyn LogView,

@@ -1,7 +1,7 @@
-//! The records of share groups (KIP-932): which of them are available, held by a member, or finished.
+//! Record delivery for share groups (KIP-932): tracks which records are available, acquired by a member, or finished.
 //!
-//! The leader of a partition hands out records and takes acknowledgements (`partition`) within `sessions`. It stores the result at a
-//! share coordinator (`states`). Members and their assignments belong to `group`.
+//! The partition leader delivers records and processes acknowledgements (`partition`) within share `sessions`. It stores the
+//! resulting state at a share coordinator (`states`). Members and their assignments are managed in `group`.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, SessionKey, Sessions};
 pub use settings::{OffsetReset, ShareSettings};
 pub use states::{Operation, ShareStates, Snapshots, StateReply, StateRequest, StateStep};
 
-/// A share partition: a partition as one share group reads it.
+/// Identifies a share partition: one topic partition as consumed by one share group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey {
     /// The group.
@@ -34,12 +34,12 @@ pub struct ShareKey {
 }
 
 impl ShareKey {
-    /// With a copy of the name: a key outlives the request that it came with.
+    /// Creates a key. The group id is copied, so that the key does not keep the request's buffer in memory.
     pub fn new(group: &str, partition: TopicPartition) -> Self {
         Self { group: group.into(), partition }
     }
 
-    /// Reads the form that `Display` writes.
+    /// Parses the format that `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
         let (rest, index) = text.rsplit_once(':')?;
         let (group, topic) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
@@ -47,7 +47,7 @@ impl ShareKey {
     }
 }
 
-/// The key of FindCoordinator, whose hash names the share coordinator.
+/// Formats the key as used in FindCoordinator. Its hash selects the share coordinator.
 impl fmt::Display for ShareKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.partition.0, self.partition.1)

@@ -2,21 +2,22 @@
 //!
 //! | state | from | caused by |
 //! |---|---|---|
-//! | Empty | nothing, Empty, Complete* | [`Request::Init`] |
+//! | Empty | a new id, Empty, Complete* | [`Request::Init`] |
 //! | Ongoing | Empty, Ongoing, Complete* | [`Request::Add`] |
-//! | PrepareCommit, PrepareAbort | Ongoing; an abort of version 2 also from Empty and Complete* | [`Request::End`], a time-out, [`Request::Init`] over an open transaction |
+//! | PrepareCommit, PrepareAbort | Ongoing; a version 2 abort also from Empty and Complete* | see below |
 //! | CompleteCommit, CompleteAbort | its Prepare* | [`Request::Marked`]: every marker is written |
 //!
-//! Prepare* is the decision: once its record is committed, the outcome never changes. The markers are an effect of that
-//! record, and an effect of every load that finds it.
+//! A transaction enters Prepare* through [`Request::End`], a timeout, or [`Request::Init`] while it is open. Prepare* is the
+//! decision: once its record is committed, the outcome never changes. Markers are written after that record is committed, and
+//! again after every load that finds the transaction in this state.
 //!
-//! Two protocols meet here. In the older one a producer keeps its epoch from transaction to transaction. In version 2 each
-//! transaction ends with the next epoch, so that what is late cannot touch the next transaction. Epochs up to 32,766 are
-//! given to producers; the last one fences.
+//! Two protocol versions are supported. In the older one, a producer keeps its epoch across transactions. In version 2, the end
+//! of each transaction bumps the epoch, so that a delayed request cannot affect the next transaction. Producers get epochs up to
+//! 32,766. The last epoch is reserved for fencing.
 //!
-//! Source: `TransactionCoordinator` and `TransactionMetadata` of Apache Kafka 4.3. Deliberate differences: the state follows
-//! an append at once, so only Prepare* is CONCURRENT_TRANSACTIONS; InitProducerId with an old epoch cannot abort the
-//! transaction of a newer one; an abort without partitions completes in one step.
+//! Source: `TransactionCoordinator` and `TransactionMetadata` of Apache Kafka 4.3. Deliberate differences: the state changes as
+//! soon as a record is appended, so only Prepare* causes CONCURRENT_TRANSACTIONS; InitProducerId with an old epoch cannot abort
+//! the transaction of a newer epoch; an abort without partitions completes in one step.
 
 use std::collections::BTreeMap;
 
@@ -40,10 +41,10 @@ pub use state::{State, Transaction};
 
 use settings::{EXPIRED_PER_STEP_MAX, EXPIRY_PAUSE_MS, IDS_MAX};
 
-/// What a step yields.
+/// The records, replies and effects of one coordinator step.
 pub type TransactionOutcome = Outcome<TransactionRecord, Reply, Effect>;
 
-/// The first version of the protocol in which every transaction ends with the next epoch.
+/// The first transaction protocol version in which the end of every transaction bumps the producer epoch.
 pub const VERSION_WITH_EPOCHS: i16 = 2;
 
 /// The transactional ids of one partition.
@@ -51,13 +52,13 @@ pub const VERSION_WITH_EPOCHS: i16 = 2;
 pub struct Transactions {
     settings: TransactionSettings,
     ids: BTreeMap<ByteString, Transaction>,
-    /// The epoch of this leader, by which partitions recognise markers of an earlier one.
+    /// The leader epoch of this coordinator. Partitions use it to reject markers from an earlier coordinator.
     coordinator_epoch: i32,
     next_search: Timestamp,
     next_expiry: Timestamp,
 }
 
-/// What becomes of an id, and what the caller hears.
+/// The result of one request: the new state of the transactional id, if it changes, and the reply.
 struct Step {
     next: Option<Transaction>,
     reply: Reply,
@@ -70,7 +71,7 @@ impl Step {
 }
 
 impl Transactions {
-    /// A coordinator of nothing; `replay` fills it.
+    /// Creates an empty coordinator. Call `replay` to load its state.
     pub fn new(settings: TransactionSettings) -> Self {
         Self {
             settings,
@@ -81,7 +82,7 @@ impl Transactions {
         }
     }
 
-    /// Ends the replay of the log. Every decided transaction that may lack markers gets them again.
+    /// Finishes the log replay. Returns an effect that writes the markers again for every transaction in a Prepare* state.
     pub fn loaded(&mut self, now: Timestamp, coordinator_epoch: i32) -> TransactionOutcome {
         self.coordinator_epoch = coordinator_epoch;
         self.next_search = now.plus_ms(self.settings.search_interval_ms);
@@ -103,7 +104,7 @@ impl Transactions {
         })
     }
 
-    /// The id as the producer means it.
+    /// Returns the transaction of `id` after checking that the producer id and epoch match `producer`.
     fn owned(&self, id: &ByteString, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let transaction = self.ids.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         if transaction.producer_id != producer.id {
@@ -116,13 +117,13 @@ impl Transactions {
     }
 
     fn add(&self, now: Timestamp, request: AddPartitions) -> Step {
-        let refused = |code| Step::answer(Reply::Add(Err(code)));
+        let reject = |code| Step::answer(Reply::Add(Err(code)));
         if self.ids.get(&request.id).is_some_and(|transaction| transaction.state.is_decided()) {
-            return refused(ErrorCode::ConcurrentTransactions);
+            return reject(ErrorCode::ConcurrentTransactions);
         }
         let transaction = match self.owned(&request.id, request.producer) {
             Ok(transaction) => transaction,
-            Err(code) => return refused(code),
+            Err(code) => return reject(code),
         };
         if transaction.state == State::Ongoing && request.partitions.is_subset(&transaction.partitions) {
             return Step::answer(Reply::Add(Ok(())));
@@ -145,11 +146,11 @@ impl Transactions {
         Ok(request.partitions.iter().map(|partition| (partition.clone(), is_in(partition))).collect())
     }
 
-    /// The transaction has run for longer than its producer allowed.
+    /// Returns the aborted state if the transaction is open and has exceeded its timeout.
     fn time_out(&self, now: Timestamp, request: &TimeOut) -> Option<Transaction> {
         let transaction = self.owned(&request.id, request.producer).ok()?;
-        let is_late = transaction.state == State::Ongoing && transaction.is_timed_out(now);
-        is_late.then(|| transaction.fenced(request.level, request.fresh, now))
+        let is_timed_out = transaction.state == State::Ongoing && transaction.is_timed_out(now);
+        is_timed_out.then(|| transaction.fenced(request.level, request.fresh, now))
     }
 
     fn complete(&self, now: Timestamp, id: &ByteString, producer: Producer) -> Option<Transaction> {
@@ -157,7 +158,7 @@ impl Transactions {
         transaction.state.is_decided().then(|| transaction.completed(now))
     }
 
-    /// Changes an id, and names what follows from its decision.
+    /// Appends the record for the new state. For a Prepare* state, also adds the effect that writes the markers.
     fn write(&self, id: ByteString, next: Transaction, out: &mut TransactionOutcome) {
         if next.state.is_decided() {
             out.effects.push(self.markers(&id, &next));
@@ -223,7 +224,7 @@ impl Machine for Transactions {
             let is_idle = next.state.is_decided() && next.partitions.is_empty();
             let completed = is_idle.then(|| next.completed(now));
             if let Some(completed) = completed {
-                // Nobody has to be told: the decision and its end are one step.
+                // There are no partitions to write markers to, so the transaction completes in the same step.
                 out.records.push(TransactionRecord { id: id.clone(), value: Some(next) });
                 out.records.push(TransactionRecord { id, value: Some(completed) });
             } else {
@@ -250,17 +251,17 @@ impl Machine for Transactions {
     }
 }
 
-/// Whether there is room for another id.
+/// Fails with COORDINATOR_NOT_AVAILABLE if the limit on transactional ids is reached.
 fn has_room(ids: usize) -> Result<(), ErrorCode> {
     if ids < IDS_MAX { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) }
 }
 
-/// Whether no producer may get the epoch after this one.
+/// Returns whether `epoch` cannot be bumped for a producer any more, so that a new producer id is needed.
 fn is_exhausted(epoch: ProducerEpoch) -> bool {
     epoch.0 >= i16::MAX - 1
 }
 
-/// No id of a producer.
+/// The value that means "no producer id".
 const NO_ID: ProducerId = ProducerId(-1);
 
 #[cfg(test)]

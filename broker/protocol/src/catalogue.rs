@@ -1,4 +1,4 @@
-//! The list of all messages as values, for whoever treats every message alike: header versions, golden vectors, fuzzing.
+//! A list of all message types, for code that handles every message in the same way: header versions, golden vectors, fuzzing.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::primitives::DecodeError;
 use crate::wire::{Message, Request};
 
-/// What a message is for.
+/// The role of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A request of this key.
@@ -18,25 +18,25 @@ pub enum Kind {
     Other,
 }
 
-/// A message type as a value.
+/// A runtime description of a message type.
 #[derive(Debug, Clone)]
 pub struct Entry {
     /// The schema's name.
     pub name: &'static str,
-    /// What it is for.
+    /// The role of the message.
     pub kind: Kind,
     /// The versions that can be read and written.
     pub versions: RangeInclusive<i16>,
     /// The first flexible version.
     pub flexible: Option<i16>,
-    /// Reads one message and writes it again: the bytes, and how many there were in the input.
+    /// Decodes one message and encodes it again. Returns the encoded bytes and the number of input bytes consumed.
     pub recode: fn(Bytes, i16) -> Result<(Bytes, usize), DecodeError>,
-    /// Writes the message that has every field's default.
+    /// Encodes the message with the default value in every field.
     pub default_bytes: fn(i16) -> Bytes,
 }
 
 impl Entry {
-    /// The entry of `M`.
+    /// Returns the entry for `M`.
     pub(crate) const fn of<M: Message>(kind: Kind) -> Self {
         Self {
             name: M::NAME,
@@ -48,12 +48,12 @@ impl Entry {
         }
     }
 
-    /// The entry of a request.
+    /// Returns the entry for request `R`.
     pub(crate) const fn request<R: Request>() -> Self {
         Self::of::<R>(Kind::Request(R::KEY))
     }
 
-    /// The entry of what answers `R`.
+    /// Returns the entry for the response to `R`.
     pub(crate) const fn response<R: Request>() -> Self {
         Self::of::<R::Response>(Kind::Response(R::KEY))
     }
@@ -80,8 +80,8 @@ macro_rules! catalogue {
             $(crate::catalogue::Entry::of::<$other>(crate::catalogue::Kind::Other),)*
         ];
 
-        /// Whether the request of `key` is flexible at `version`, a later version than known ones included; `None` for
-        /// an unknown key.
+        /// Returns whether request `key` is flexible at `version`, even for a version newer than the known ones. Returns `None`
+        /// for an unknown key.
         pub fn request_flexible(key: i16, version: i16) -> Option<bool> {
             match key {
                 $(<$request as crate::Request>::KEY => Some(<$request as crate::Message>::is_flexible(version)),)*

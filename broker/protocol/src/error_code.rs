@@ -1,12 +1,12 @@
-//! Kafka's error codes: the vocabulary in which a broker refuses.
+//! Kafka's error codes.
 //!
-//! The numbers and names are those of the protocol guide, "Error Codes"; whether a client may retry is that table too.
+//! The numbers, names and retriable flags come from the table "Error Codes" in Kafka's protocol guide.
 
 use std::fmt;
 
 macro_rules! error_codes {
     ($($(#[$default:meta])? $variant:ident = $code:literal $name:literal $retriable:literal,)*) => {
-        /// An error code of the protocol, as it stands in responses.
+        /// A protocol error code, as used in responses.
         #[allow(missing_docs, reason = "the names are the protocol's own")]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         #[repr(i16)]
@@ -193,7 +193,7 @@ impl ErrorCode {
     }
 }
 
-/// A number that no code has reads as [`ErrorCode::UnknownServerError`].
+/// An unknown number maps to [`ErrorCode::UnknownServerError`].
 impl From<i16> for ErrorCode {
     fn from(code: i16) -> Self {
         Self::of(code)

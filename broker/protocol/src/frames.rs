@@ -6,9 +6,8 @@
 //! | flexible | 2 | | flexible | 1 |
 //! | | | | ApiVersions, always | 0 |
 //!
-//! A client that asks for ApiVersions does not know yet what the broker speaks, hence the exception (KIP-511), and
-//! hence the client id in the older form in both request headers. Source: `ApiMessageType` and `RequestHeader` of
-//! Apache Kafka.
+//! ApiVersions is an exception because the client does not know the broker's versions yet (KIP-511). For the same reason, both
+//! request headers encode the client id in the non-flexible form. Source: `ApiMessageType` and `RequestHeader` of Apache Kafka.
 //!
 //! Bytes that follow the body of a request are ignored, as `AbstractRequest.parseRequest` ignores them.
 
@@ -21,25 +20,25 @@ use crate::wire::{Message, Request};
 
 /// The key of ApiVersions, whose response header stays at version 0.
 const API_VERSIONS_KEY: i16 = 18;
-/// The header version that a request of an unknown key is read with.
+/// The header version used to read a request with an unknown key.
 const HEADER_VERSION_MIN: i16 = 1;
 
-/// A request whose header was read.
+/// A request with a decoded header and an undecoded body.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RequestFrame {
     /// The API key.
     pub key: i16,
     /// The version of the API.
     pub version: i16,
-    /// Comes back in the response.
+    /// The id that the response must repeat.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: Option<ByteString>,
     /// The request, as a slice of the frame.
     pub body: Bytes,
 }
 
-/// Reads the header of a request, whose size prefix is gone already. The key and version may be unknown ones.
+/// Reads the header of a request. `frame` excludes the size prefix. Unknown keys and versions are accepted.
 pub fn parse_request(frame: Bytes) -> Result<RequestFrame, DecodeError> {
     let mut decoder = Decoder::new(frame);
     let mut ahead = decoder.clone();
@@ -58,7 +57,7 @@ pub fn decode_request<R: Request>(frame: &RequestFrame) -> Result<R, DecodeError
     R::decode(&mut Decoder::new(frame.body.clone()), frame.version)
 }
 
-/// The whole response to `frame`, size prefix included.
+/// Encodes the response to `frame`, including the size prefix.
 pub fn response_frame<M: Message>(frame: &RequestFrame, response: &M) -> Encoder {
     let mut encoder = Encoder::new();
     encoder.i32(0);
@@ -68,7 +67,7 @@ pub fn response_frame<M: Message>(frame: &RequestFrame, response: &M) -> Encoder
     prefix_size(encoder)
 }
 
-/// A whole request, size prefix included.
+/// Encodes a request, including the size prefix.
 pub fn request_frame<R: Request>(
     correlation_id: i32,
     client_id: Option<ByteString>,
@@ -84,12 +83,12 @@ pub fn request_frame<R: Request>(
     prefix_size(encoder)
 }
 
-/// The correlation id of a response, whose size prefix is gone already: the first field in every header version.
+/// Returns the correlation id of a response, which is the first field in every header version. `frame` excludes the size prefix.
 pub fn correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
     Decoder::new(frame.clone()).i32()
 }
 
-/// Reads the response to a request that was sent at `version`, whose size prefix is gone already.
+/// Decodes the response to a request that was sent at `version`. `frame` excludes the size prefix.
 pub fn decode_response<R: Request>(frame: Bytes, version: i16) -> Result<R::Response, DecodeError> {
     let mut decoder = Decoder::new(frame);
     let flexible = <R::Response as Message>::is_flexible(version);

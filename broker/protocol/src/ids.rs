@@ -1,4 +1,4 @@
-//! Newtypes for the numbers that must not be mixed up. They wrap what is on the wire and stay out of the wire structs.
+//! Newtypes for numbers that must not be confused. They wrap wire values, but the wire structs do not use them.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
@@ -36,7 +36,7 @@ number! {
     Offset(i64)
 }
 number! {
-    /// How often a partition, or the quorum, has had a leader.
+    /// Counts the leader changes of a partition or of the quorum.
     LeaderEpoch(i32)
 }
 number! {
@@ -48,7 +48,7 @@ number! {
     ProducerId(i64)
 }
 number! {
-    /// The incarnation of a producer; a higher one fences the lower.
+    /// The epoch of a producer. A higher epoch fences lower ones.
     ProducerEpoch(i16)
 }
 number! {
@@ -67,7 +67,7 @@ impl Offset {
     pub const ZERO: Self = Self(0);
 }
 
-/// The offset that lies `records` further.
+/// Advances the offset by `records`, saturating on overflow.
 impl Add<i64> for Offset {
     type Output = Self;
 
@@ -123,19 +123,19 @@ impl Timestamp {
     /// No timestamp: the wire's -1.
     pub const NONE: Self = Self(-1);
 
-    /// The moment `ms` milliseconds later.
+    /// Returns the timestamp `ms` milliseconds later.
     #[must_use]
     pub const fn plus_ms(self, ms: i64) -> Self {
         Self(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds since `earlier`, negative when that lies ahead.
+    /// Returns the milliseconds since `earlier`. The result is negative if `earlier` is in fact later.
     pub const fn ms_since(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// The identity of a topic, which a name does not have: a topic that is created again gets another one.
+/// The unique id of a topic. A topic that is recreated with the same name gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TopicId(pub Uuid);
 
@@ -143,7 +143,7 @@ impl TopicId {
     /// No topic: the wire's zero.
     pub const ZERO: Self = Self(Uuid::nil());
 
-    /// Whether this names no topic.
+    /// Returns whether this is the zero id, which means no topic.
     pub const fn is_zero(self) -> bool {
         self.0.is_nil()
     }
@@ -161,7 +161,7 @@ impl From<TopicId> for Uuid {
     }
 }
 
-/// Kafka's spelling: 22 characters of URL-safe base64.
+/// Formats the id as Kafka does: 22 characters of URL-safe base64.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&base64(self.0))
@@ -170,7 +170,7 @@ impl fmt::Display for TopicId {
 
 const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// An id in Kafka's spelling, as in `meta.properties` and tool output: URL-safe base64 without padding.
+/// Formats an id as Kafka does in `meta.properties` and tool output: URL-safe base64 without padding.
 pub fn base64(id: Uuid) -> String {
     // 22 digits of six bits hold the 128 bits and four zero bits at the end.
     let digit = |index: u32| {
@@ -180,7 +180,7 @@ pub fn base64(id: Uuid) -> String {
     (0..22).map(digit).collect()
 }
 
-/// Reads what [`base64`] writes; padding is accepted.
+/// Parses the output of [`base64`]. Padding is accepted.
 pub fn from_base64(text: &str) -> Option<Uuid> {
     let text = text.trim_end_matches('=');
     if text.len() != 22 {

@@ -1,10 +1,10 @@
-//! Kafka's wire protocol: bytes to types and back, for the broker, its clients and the operator.
+//! Encodes and decodes Kafka's wire protocol, for the broker, its clients and the operator.
 //!
-//! Nothing here does IO or keeps state. Decoding borrows: strings and records are slices of the frame. Every length is
-//! checked against what remains before memory is reserved, and [`DECODED_BYTES_PER_BYTE_MAX`] bounds what a frame may
-//! grow to. Encoding writes one buffer and splices records and file slices between its parts.
+//! This crate does no I/O and keeps no state. Decoding does not copy: strings and records are slices of the frame. Every length
+//! is checked against the remaining input before memory is reserved, and [`DECODED_BYTES_PER_BYTE_MAX`] limits the decoded size
+//! of a frame. Encoding writes to one buffer, and inserts records and file slices between its parts.
 
-// Lets the derive name this crate from inside.
+// Lets the derive macro refer to this crate by name from inside the crate.
 extern crate self as milena_protocol;
 
 pub mod catalogue;

@@ -1,4 +1,4 @@
-//! A record of the metadata log: one enum over all of them, and the frame around each.
+//! Metadata log records: one enum for all record types, and the frame that wraps each record.
 //!
 //! | field | size |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | version of the record | unsigned varint |
 //! | the record | rest |
 //!
-//! Source: KIP-631; `MetadataRecordSerde` of Apache Kafka, which refuses bytes after the record too.
+//! Source: KIP-631, and `MetadataRecordSerde` of Apache Kafka, which also rejects trailing bytes after the record.
 
 use bytes::Bytes;
 
@@ -15,14 +15,14 @@ use crate::messages::metadata_records::*;
 use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder};
 use crate::wire::{Message, Record};
 
-/// A record of a type that this version does not know, as it came.
+/// A record of a type that this version does not support, preserved byte for byte.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownRecord {
     /// The number of its type.
     pub key: i16,
     /// The version of the record.
     pub version: i16,
-    /// What follows the frame.
+    /// The encoded record, without the frame header.
     pub body: Bytes,
 }
 
@@ -38,7 +38,7 @@ macro_rules! metadata_records {
                 #[doc = concat!("See [`", stringify!($name), "`].")]
                 $name($name),
             )*
-            /// A record of a type that this version does not know.
+            /// A record of a type that this version does not support.
             Unknown(UnknownRecord),
         }
 
@@ -67,7 +67,7 @@ macro_rules! metadata_records {
                 }
             }
 
-            /// The version that a cluster of the newest `metadata.version` writes: the record's highest.
+            /// Returns the record's highest version, which a cluster at the newest `metadata.version` writes.
             pub const fn version(&self) -> i16 {
                 match self {
                     $(Self::$name(_) => *$name::VERSIONS.end(),)*
@@ -106,7 +106,7 @@ metadata_records! {
 }
 
 impl MetadataRecord {
-    /// The value of the log's record, in the version of [`MetadataRecord::version`].
+    /// Encodes the record as a log record value, at [`MetadataRecord::version`].
     pub fn to_bytes(&self) -> Bytes {
         let version = self.version();
         let mut encoder = Encoder::new();
@@ -114,10 +114,10 @@ impl MetadataRecord {
         encoder.uvarint(self.key() as u32);
         encoder.uvarint(version as u32);
         self.encode_body(&mut encoder, version);
-        encoder.into_bytes().expect("a record in memory needs no file")
+        encoder.into_bytes().expect("a metadata record has no file slices")
     }
 
-    /// Reads the value of a record of the log.
+    /// Decodes the value of a metadata log record.
     pub fn from_bytes(value: Bytes) -> Result<Self, DecodeError> {
         let mut decoder = Decoder::new(value);
         let frame_version = decoder.uvarint()?;

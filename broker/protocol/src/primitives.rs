@@ -1,8 +1,8 @@
-//! The primitive types of the protocol: a [`Decoder`] over one frame, an [`Encoder`] into buffer and splices.
+//! The protocol's primitive types. A [`Decoder`] reads them from one frame, and an [`Encoder`] writes them.
 //!
-//! Source: the Kafka protocol guide, "Protocol Primitive Types". All integers are big-endian. A *flexible* message
-//! (KIP-482) writes lengths as unsigned varints of length + 1 and ends each struct with tagged fields; the older form
-//! has 16-bit string lengths and 32-bit array lengths with -1 for null.
+//! Source: the Kafka protocol guide, "Protocol Primitive Types". All integers are big-endian. A *flexible* message (KIP-482)
+//! writes lengths as unsigned varints of length + 1 and ends each struct with tagged fields. The non-flexible encoding has 16-bit
+//! string lengths and 32-bit array lengths, with -1 for null.
 
 mod decoder;
 mod encoder;

@@ -1,8 +1,8 @@
-//! Record batches of format 2: a zero-copy view, its records, a builder and the checks of a producer's batch.
+//! Record batches in format 2: a zero-copy view, record iteration, a builder, and validation of produced batches.
 //!
-//! A batch travels from the producer to the segment file and on to the consumer as the same bytes; only the base offset
-//! and the leader epoch are stamped by the broker, and the CRC does not cover them. This file reads the fixed header;
-//! [`record`] reads what follows it, [`compression`] the codecs, [`build`] writes, [`validate`] judges.
+//! A batch keeps the same bytes from the producer to the segment file to the consumer. The broker only sets the base offset and
+//! the leader epoch, which the CRC does not cover. This file reads the fixed header. [`record`] reads the records,
+//! [`compression`] has the codecs, [`build`] writes batches, and [`validate`] checks produced batches.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -19,10 +19,10 @@
 //! | 51 | 2 | producer epoch |
 //! | 53 | 4 | base sequence |
 //! | 57 | 4 | number of records |
-//! | 61 | | records, compressed as one block where attributes say so |
+//! | 61 | | records, compressed as one block if the attributes select a codec |
 //!
-//! Invariant: a [`RecordBatch`] holds exactly the bytes its length field claims. Counts and record lengths inside are
-//! claims, checked when they are read. Source: the message format page of Kafka's documentation, KIP-98.
+//! Invariant: a [`RecordBatch`] holds exactly as many bytes as its length field declares. The record count and record lengths are
+//! untrusted, and are checked when they are read. Source: the message format page of Kafka's documentation, KIP-98.
 
 pub mod build;
 pub mod compression;
@@ -52,16 +52,16 @@ use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Bytes of the fixed header of a batch.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// Bytes that stand before the length field and the field itself: what `batch length` does not count.
+/// Size of the base offset and length fields, which `batch length` does not include.
 pub const BATCH_OVERHEAD_BYTES: usize = 12;
-/// Bytes of the prefix that the broker stamps: base offset, length, leader epoch. The CRC does not cover it.
+/// Size of the prefix that the broker rewrites: base offset, length and leader epoch. The CRC does not cover it.
 pub const STAMP_BYTES: usize = 16;
 /// Where the bytes covered by the CRC begin.
 const CRC_START: usize = 21;
 /// The only format that exists on the wire since Apache Kafka 4.0.
 const MAGIC: i8 = 2;
 
-/// Why bytes are not a record batch, or a batch does not hold what its header says.
+/// Why bytes are not a valid record batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
@@ -70,10 +70,10 @@ pub enum BatchError {
     Truncated {
         /// Bytes that the batch needs.
         needed: usize,
-        /// Bytes that are there.
+        /// Bytes that are available.
         available: usize,
     },
-    /// The length field cannot be that of a batch.
+    /// The length field is out of range.
     #[error("batch length {0} is out of range")]
     Length(i32),
     /// A record format other than 2.
@@ -101,10 +101,10 @@ pub enum BatchError {
     /// The block is larger than [`DECOMPRESSED_BYTES_MAX`] when decompressed.
     #[error("batch is larger than {DECOMPRESSED_BYTES_MAX} bytes when decompressed")]
     TooLarge,
-    /// The batch has become too large.
+    /// The batch exceeds the size limit after recompression.
     #[error("batch exceeds {bytes_max} bytes after recompression")]
     Oversized {
-        /// What is allowed.
+        /// The size limit, in bytes.
         bytes_max: usize,
     },
     /// A record is malformed.
@@ -140,7 +140,7 @@ impl Attributes {
         Compression::from_id(id).ok_or(BatchError::Codec(id))
     }
 
-    /// The broker's clock set the timestamps, not the producer's.
+    /// Returns whether the timestamps come from the broker's clock instead of the producer's.
     pub fn is_log_append_time(self) -> bool {
         self.0 & Self::LOG_APPEND_TIME != 0
     }
@@ -161,7 +161,7 @@ impl Attributes {
     }
 }
 
-/// The fixed header of a batch, decoded. Fields are claims of whoever wrote the batch.
+/// The decoded fixed header of a batch. Its values come from the batch's writer and are not verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record.
@@ -176,7 +176,7 @@ pub struct BatchHeader {
     pub attributes: Attributes,
     /// Offset of the last record, relative to the base offset.
     pub last_offset_delta: i32,
-    /// What record timestamps are relative to.
+    /// The base for the timestamp deltas of the records.
     pub base_timestamp: Timestamp,
     /// The largest timestamp of the batch.
     pub max_timestamp: Timestamp,
@@ -252,7 +252,7 @@ impl BatchHeader {
     }
 }
 
-/// The sequence `by` records after `sequence`: after `i32::MAX` comes 0.
+/// Advances `sequence` by `by` records, wrapping from `i32::MAX` to 0.
 pub fn advance_sequence(sequence: i32, by: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(by);
     i32::try_from(sum.rem_euclid(i64::from(i32::MAX) + 1)).unwrap_or(0)
@@ -325,7 +325,7 @@ impl RecordBatch {
         Ok(RecordIter::new(self.header, compression.decompress(self.payload())?))
     }
 
-    /// The first 16 bytes as they stand in the log: `base_offset` and `leader_epoch` stamped, the length kept.
+    /// Returns the batch's first 16 bytes as stored in the log: the given `base_offset` and `leader_epoch`, and the same length.
     pub fn stamp(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> [u8; STAMP_BYTES] {
         let mut stamp = [0; STAMP_BYTES];
         stamp[..8].copy_from_slice(&base_offset.0.to_be_bytes());
@@ -341,7 +341,7 @@ impl RecordBatch {
         Self { header: BatchHeader { base_offset, leader_epoch, ..self.header }, bytes: bytes.into() }
     }
 
-    /// A copy of the batch with another maximum timestamp and timestamp type, and the CRC that goes with them.
+    /// Returns a copy of the batch with a new maximum timestamp and timestamp type, and a recomputed CRC.
     pub fn with_max_timestamp(&self, max_timestamp: Timestamp, log_append_time: bool) -> Self {
         let mut flags = self.header.attributes.0 & !Attributes::LOG_APPEND_TIME;
         if log_append_time {
@@ -357,7 +357,7 @@ impl RecordBatch {
     }
 }
 
-/// Iterates the batches of `bytes`. A batch cut off at the end is an error; the iterator ends after the first error.
+/// Iterates over the batches in `bytes`. A truncated last batch is an error. The iterator ends after the first error.
 pub fn batches(bytes: Bytes) -> impl Iterator<Item = Result<RecordBatch, BatchError>> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -372,7 +372,7 @@ pub fn batches(bytes: Bytes) -> impl Iterator<Item = Result<RecordBatch, BatchEr
     })
 }
 
-/// CRC-32C of the covered part of a whole batch.
+/// Computes the CRC-32C of a batch, over the bytes that the CRC covers.
 pub fn crc_of(batch: &[u8]) -> u32 {
     let covered = batch.get(CRC_START..).unwrap_or_default();
     // The algorithm's register is 32 bits wide; the crate returns every width as u64.

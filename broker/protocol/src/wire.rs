@@ -1,5 +1,5 @@
-//! What the derive implements: [`Wire`] and [`Struct`] for every struct, [`Message`] for the outermost one, and above it [`Request`]
-//! or [`Record`].
+//! The traits that the derive macro implements: [`Wire`] and [`Struct`] for every struct, [`Message`] for a top-level struct, and
+//! also [`Request`] or [`Record`] if it has a key.
 //!
 //! A struct declares its fields once, with the versions that have them:
 //!
@@ -27,9 +27,9 @@
 //! assert_eq!(Example::from_bytes(bytes, 3), Ok(example));
 //! ```
 //!
-//! Attributes of the outermost struct: `key` and `response` make a request, `key` alone a record. `Default` is derived
-//! too and gives the schema's defaults; as in Kafka a nullable field without `default = null` starts empty, not null.
-//! Writing null at a version that does not allow it writes the empty value. A field that the version lacks is dropped.
+//! On a top-level struct, `key` with `response` declares a request, and `key` alone declares a record. `Default` is also derived,
+//! with the schema's defaults. As in Kafka, a nullable field without `default = null` defaults to empty, not null. Writing null
+//! at a version that does not allow it writes the empty value. A field that does not exist in the version is not written.
 
 use std::ops::RangeInclusive;
 
@@ -43,9 +43,9 @@ use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder, Records};
 
 /// A value inside a message.
 pub trait Wire: Sized {
-    /// Reads the value as `version` of the message has it.
+    /// Reads the value in the encoding of message version `version`.
     fn read(decoder: &mut Decoder, version: i16) -> Result<Self, DecodeError>;
-    /// Writes the value as `version` of the message has it.
+    /// Writes the value in the encoding of message version `version`.
     fn write(&self, encoder: &mut Encoder, version: i16);
 }
 
@@ -67,8 +67,8 @@ pub trait Nullable: Wire + Default {
     }
 }
 
-/// A struct. Where it may be null a byte precedes it: -1 and 1, but in a tagged field 0 and 1, as Kafka's generated
-/// code has it.
+/// A struct. A nullable struct is preceded by one byte: -1 for null and 1 otherwise. In a tagged field, null is 0 instead, as in
+/// Kafka's generated code.
 pub trait Struct: Wire + Default {}
 
 /// A whole message.
@@ -80,7 +80,7 @@ pub trait Message: Struct {
     /// The first flexible version.
     const FLEXIBLE: Option<i16>;
 
-    /// The field that says how long a client has to wait, of a response that has one.
+    /// Returns the `throttle_time_ms` field, if the message has one.
     fn throttle_time_ms(&mut self) -> Option<&mut i32> {
         None
     }
@@ -90,7 +90,7 @@ pub trait Message: Struct {
         Self::FLEXIBLE.is_some_and(|first| version >= first)
     }
 
-    /// Reads the message and leaves the decoder behind it.
+    /// Reads the message and advances the decoder past it.
     fn decode(decoder: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
         if !Self::VERSIONS.contains(&version) {
             return Err(decoder.error(DecodeReason::Version(version)));
@@ -116,13 +116,13 @@ pub trait Message: Struct {
         Ok(message)
     }
 
-    /// Writes the version as 16 bits and then the message: the form of values in coordinators' topics, and of what
-    /// clients put into byte fields.
+    /// Writes the version as 16 bits, followed by the message. This is the format of values in the coordinators' topics, and of
+    /// the data that clients embed in byte fields.
     fn to_versioned_bytes(&self, version: i16) -> Bytes {
         prefixed_bytes(self, version, version)
     }
 
-    /// Reads the version and then a message that must fill `bytes`: [`Message::to_versioned_bytes`] in reverse.
+    /// Reads the output of [`Message::to_versioned_bytes`]. The message must fill `bytes`.
     fn from_versioned_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut decoder = Decoder::new(bytes);
         let version = decoder.i16()?;
@@ -131,14 +131,14 @@ pub trait Message: Struct {
         Ok(message)
     }
 
-    /// Writes a message that holds no slice of a file.
+    /// Encodes the message into one buffer. Intended for messages without file slices.
     ///
     /// # Panics
-    /// If it does hold one and the file cannot be read.
+    /// Panics if the message has a file slice that cannot be read.
     fn to_bytes(&self, version: i16) -> Bytes {
         let mut encoder = Encoder::new();
         self.encode(&mut encoder, version);
-        encoder.into_bytes().expect("a message in memory needs no file")
+        encoder.into_bytes().expect("the message has no file slices")
     }
 }
 
@@ -146,16 +146,17 @@ pub trait Message: Struct {
 pub trait Request: Message {
     /// The API key.
     const KEY: i16;
-    /// What answers it.
+    /// The response type.
     type Response: Message;
 }
 
 /// A record of the metadata log or of a coordinator's topic.
 pub trait Record: Message {
-    /// The number that tells records of one log apart.
+    /// The record type id, which is unique within one log.
     const KEY: i16;
 
-    /// Writes the number as 16 bits and then version 0 of the record: the form of keys in coordinators' topics.
+    /// Writes the type id as 16 bits, followed by version 0 of the record. This is the format of keys in the coordinators'
+    /// topics.
     fn to_key_bytes(&self) -> Bytes {
         prefixed_bytes(self, Self::KEY, 0)
     }
@@ -165,7 +166,7 @@ fn prefixed_bytes<M: Message>(message: &M, prefix: i16, version: i16) -> Bytes {
     let mut encoder = Encoder::new();
     encoder.i16(prefix);
     message.encode(&mut encoder, version);
-    encoder.into_bytes().expect("a message in memory needs no file")
+    encoder.into_bytes().expect("the message has no file slices")
 }
 
 macro_rules! wire_as {
@@ -194,7 +195,7 @@ wire_as! {
     Uuid: uuid;
 }
 
-/// Implements [`Wire`] by the nullable form, null being an error.
+/// Implements [`Wire`] using the nullable encoding, and treats null as an error.
 macro_rules! wire_by_nullable {
     ($type:ty $(where $generic:ident)?) => {
         impl$(<$generic: Wire>)? Wire for $type {
@@ -246,7 +247,7 @@ impl Nullable for Records {
 
 impl<T: Wire> Nullable for Vec<T> {
     fn read_nullable(decoder: &mut Decoder, version: i16) -> Result<Option<Self>, DecodeError> {
-        // The decoder has charged the memory of all elements, so reserving it is within the frame's bound.
+        // The decoder has already counted this memory against the frame's limit, so it is safe to reserve.
         let Some(count) = decoder.count(size_of::<T>())? else { return Ok(None) };
         let mut elements = Self::with_capacity(count);
         for _ in 0..count {
@@ -287,7 +288,7 @@ impl<T: Struct> Nullable for T {
     }
 }
 
-/// Reads a field that is nullable where `nullable` says so. Called by derived code.
+/// Reads a field that may be null if `nullable` is true. Called by derived code.
 #[doc(hidden)]
 pub fn read_optional<T: Nullable>(
     decoder: &mut Decoder,
@@ -297,7 +298,7 @@ pub fn read_optional<T: Nullable>(
     if nullable { T::read_nullable(decoder, version) } else { T::read(decoder, version).map(Some) }
 }
 
-/// Writes a field that is nullable where `nullable` says so. Called by derived code.
+/// Writes a field that may be null if `nullable` is true. Called by derived code.
 #[doc(hidden)]
 pub fn write_optional<T: Nullable>(value: &Option<T>, encoder: &mut Encoder, version: i16, nullable: bool) {
     match value {

@@ -1,6 +1,6 @@
-//! What every request handler can reach: configuration, metadata image, partitions, coordinators, quorum, metrics.
+//! State shared by all request handlers: configuration, metadata image, partitions, coordinators, quorum, metrics.
 //!
-//! One `Broker` lives as long as the process. Handlers take it by reference and never see a socket.
+//! One `Broker` exists for the lifetime of the process. Handlers take it by reference and have no access to sockets.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
@@ -41,16 +41,16 @@ use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task;
 use crate::share::Shares;
 
-/// Memory that large requests in flight may hold together.
+/// Total memory limit for large in-flight requests.
 const REQUEST_MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
-/// Memory that finished responses may hold together before no further request is started.
+/// Total memory limit for unsent responses. Above it, the broker starts no further request.
 const RESPONSE_MEMORY_BYTES: usize = 64 * 1024 * 1024;
 
-/// Files of logs that are open at a time, besides those in use at the moment.
+/// Maximum number of open log files, not counting the files that are currently in use.
 const OPEN_FILES_MAX: usize = 128;
 
-/// The parts of a running broker.
+/// The components of a running broker.
 pub(crate) struct Broker {
     pub(crate) config: Arc<Config>,
     /// The properties in effect, dynamic values included.
@@ -66,13 +66,13 @@ pub(crate) struct Broker {
     pub(crate) share_states: Coordinators<ShareStates>,
     pub(crate) shares: Arc<Shares>,
     pub(crate) quorum: QuorumHandle,
-    /// The way to the active controller for what this broker itself asks.
+    /// Channel to the active controller for this broker's own requests.
     pub(crate) controller: ControllerChannel,
-    /// The same for what clients ask through this broker.
+    /// Channel to the active controller for forwarded client requests.
     pub(crate) forwarding: ControllerChannel,
-    /// The way to other brokers.
+    /// Channel to other brokers.
     pub(crate) channel: BrokerChannel,
-    /// Separate connections for transaction markers. Their responses wait for replication and would delay all later ones.
+    /// Separate connections for transaction markers. Their responses wait for replication and would delay all later responses.
     pub(crate) marker_channel: BrokerChannel,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) prober: Prober,
@@ -81,20 +81,20 @@ pub(crate) struct Broker {
     pub(crate) request_memory: RequestMemory,
     pub(crate) response_memory: Arc<ResponseMemory>,
     connections: ConnectionTables,
-    /// Cancelled when the task that acts on new images panics.
+    /// Cancelled when the task that applies new metadata images panics.
     follower_panicked: CancellationToken,
     pub(crate) fetch_sessions: Mutex<Sessions>,
     _log_dirs: Vec<LogDirLock>,
 }
 
 impl Broker {
-    /// Locks the log directories and starts the quorum. Controllers' listeners may then be served. `carry_out` does what
-    /// coordinators of transactions want to happen elsewhere.
+    /// Locks the log directories and starts the quorum. Afterwards the controller listeners can accept requests.
+    /// `effect_executor` creates the function that executes the effects of transaction coordinators.
     pub(crate) async fn open<E: Fn(Effect, CancellationToken) + Send + Sync + 'static>(
         config: Arc<Config>,
         disk: Arc<dyn Disk>,
         metrics: Metrics,
-        carry_out: impl FnOnce(Weak<Self>) -> E,
+        effect_executor: impl FnOnce(Weak<Self>) -> E,
     ) -> anyhow::Result<Arc<Self>> {
         let disk: Arc<dyn Disk> = Arc::new(LazyDisk::new(metrics.measure(disk), OPEN_FILES_MAX));
         let log_dirs = lock_directories(&config, &*disk)?;
@@ -104,14 +104,14 @@ impl Broker {
         let partitions = Partitions::open(&config, directories, disk, live.clone(), metrics.storage.clone())?;
         let leader = quorum.leader();
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
-            let own = Own::controller(broker.clone(), &config);
-            let controller = ControllerChannel::new(own, leader, &config);
-            let (images, hosted) = (quorum.clone(), partitions.clone());
-            let surroundings = coordinator::Surroundings {
+            let local = Own::controller(broker.clone(), &config);
+            let controller = ControllerChannel::new(local, leader, &config);
+            let (images, local_partitions) = (quorum.clone(), partitions.clone());
+            let context = coordinator::Surroundings {
                 node_id: config.node_id,
                 image: Arc::new(move || images.image()),
                 applied: quorum.applied_ends(),
-                partitions: hosted,
+                partitions: local_partitions,
             };
             let connect =
                 || BrokerChannel::new(Own::broker(broker.clone(), &config), quorum.clone(), &config);
@@ -121,8 +121,8 @@ impl Broker {
                 controller,
                 node_id: config.node_id,
                 cluster_id: quorum.identity().cluster_id.clone(),
-                coordinators: Coordinators::of_groups(surroundings.clone(), &config.properties),
-                share_states: Coordinators::of_shares(surroundings.clone(), &config.properties),
+                coordinators: Coordinators::of_groups(context.clone(), &config.properties),
+                share_states: Coordinators::of_shares(context.clone(), &config.properties),
                 shares: Shares::new(
                     Own::broker(broker.clone(), &config),
                     quorum.clone(),
@@ -130,9 +130,9 @@ impl Broker {
                     config.clone(),
                 ),
                 transactions: Coordinators::of_transactions(
-                    surroundings,
+                    context,
                     &config.properties,
-                    carry_out(broker.clone()),
+                    effect_executor(broker.clone()),
                 ),
                 channel,
                 marker_channel,
@@ -157,7 +157,8 @@ impl Broker {
         }))
     }
 
-    /// Takes its place in the cluster: registers, recovers the partitions, is unfenced. Clients may then be served.
+    /// Joins the cluster: registers the broker, recovers the partitions and waits until it is unfenced. Afterwards the broker can
+    /// serve clients.
     pub(crate) async fn join(
         self: &Arc<Self>,
         tasks: &TaskTracker,
@@ -170,7 +171,7 @@ impl Broker {
         });
         if self.config.access.is_none() && self.image().rule_records().next().is_some() {
             tracing::warn!(
-                "the cluster has rules of access control, which nobody obeys without authorizer.class.name"
+                "the cluster has ACLs, but they are not enforced because authorizer.class.name is not set"
             );
         }
         let (security, live, stopped) = (self.config.security.clone(), self.live.subscribe(), stop.clone());
@@ -207,17 +208,17 @@ impl Broker {
     }
 
     fn maintain_coordinators(self: &Arc<Self>, stop: &CancellationToken) {
-        let (broker, ended) = (self.clone(), stop.clone());
+        let (broker, stopped) = (self.clone(), stop.clone());
         task::keep("logs of share coordinators", async move {
-            ended.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
+            stopped.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
         });
-        let (broker, ended) = (self.clone(), stop.clone());
+        let (broker, stopped) = (self.clone(), stop.clone());
         task::keep("missing coordinators", async move {
-            ended.run_until_cancelled(broker.transactions.keep_running()).await;
+            stopped.run_until_cancelled(broker.transactions.keep_running()).await;
         });
     }
 
-    /// Acts on every new image from now on.
+    /// Starts the task that applies each new metadata image.
     fn follow(self: &Arc<Self>, stop: &CancellationToken) {
         let follower = self.clone();
         let followers = Followers::new(
@@ -250,12 +251,12 @@ impl Broker {
         let panicked = self.follower_panicked.clone().drop_guard();
         task::spawn(async move {
             follow.await;
-            // The quorum has ended, and tells why.
+            // The quorum has stopped and reports the reason itself.
             panicked.disarm();
         });
     }
 
-    /// Keeps the controller informed of who is in sync with the partitions led here, and of where logs are.
+    /// Starts the tasks that report ISR changes of locally led partitions, and log directory assignments, to the controller.
     fn exchange_isr(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         let lag_ms = self.config.properties.long(&server::REPLICA_LAG_TIME_MAX_MS);
         let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
@@ -271,12 +272,12 @@ impl Broker {
         task::keep("log directories", tasks.track_future(assignments));
     }
 
-    /// Hands leaderships over to others while clients are served. Bounded by time.
+    /// Runs the controlled shutdown: moves leaderships to other brokers while still serving clients. Has a time limit.
     pub(crate) async fn leave(&self) {
         self.lifecycle.leave(&self.config, &self.quorum.committed()).await;
     }
 
-    /// Ends coordinators and quorum.
+    /// Stops the coordinators and the quorum.
     pub(crate) async fn end_quorum(&self) {
         self.shares.stop();
         self.share_states.stop().await;
@@ -285,42 +286,42 @@ impl Broker {
         self.quorum.stop().await;
     }
 
-    /// Makes every log durable and marks the directory clean.
+    /// Flushes every log to disk and writes the clean shutdown marker.
     pub(crate) async fn close(&self) -> anyhow::Result<()> {
         self.partitions.close(self.lifecycle.epoch()).await
     }
 
-    /// Resolves with the reason when this broker can follow the cluster no longer; never if it can.
+    /// Waits for a fatal failure of this broker and returns its cause. Never completes while the broker is healthy.
     pub(crate) async fn failed(&self) -> anyhow::Error {
         tokio::select! {
             failure = self.quorum.failed() => failure,
             failure = self.lifecycle.failed() => failure,
             failure = self.partitions.watch_dirs(&self.lifecycle, &self.quorum) => failure,
-            () = self.follower_panicked.cancelled() => anyhow!("the task that acts on new metadata panicked"),
+            () = self.follower_panicked.cancelled() => anyhow!("the task that applies metadata changes panicked"),
         }
     }
 
-    /// The connections that share their limits with those of `listener`.
+    /// Returns the connection table whose limits apply to `listener`.
     pub(crate) fn connections_of(&self, listener: &Listener) -> &Arc<Connections> {
         if listener.is_controller { &self.connections.of_controller } else { &self.connections.of_clients }
     }
 
-    /// Whether a request that names its cluster, or none, names this one.
-    pub(crate) fn is_this_cluster(&self, named: Option<&str>) -> bool {
-        named.is_none_or(|named| *named == *self.cluster_id)
+    /// Returns true if the cluster id of a request is absent or matches this cluster.
+    pub(crate) fn is_this_cluster(&self, cluster_id: Option<&str>) -> bool {
+        cluster_id.is_none_or(|cluster_id| *cluster_id == *self.cluster_id)
     }
 
-    /// What is said to a request that is not meant for this cluster.
-    pub(crate) fn other_cluster(&self, named: Option<&str>) -> String {
-        let named = named.unwrap_or_default();
-        format!("The given id \"{named}\" doesn't match the cluster id \"{}\"", self.cluster_id)
+    /// Returns the error message for a request with the wrong cluster id.
+    pub(crate) fn other_cluster(&self, cluster_id: Option<&str>) -> String {
+        let cluster_id = cluster_id.unwrap_or_default();
+        format!("The given id \"{cluster_id}\" doesn't match the cluster id \"{}\"", self.cluster_id)
     }
 
-    /// Whether this process does what it is there for, or else what it does instead.
+    /// Returns `Ok` if this node is ready, or else the reason why it is not.
     pub(crate) fn readiness(&self) -> Result<(), &'static str> {
         if !self.config.roles.is_broker {
             let has_leader = self.quorum.leader().borrow().id.is_some();
-            return if has_leader { Ok(()) } else { Err("nobody leads the quorum") };
+            return if has_leader { Ok(()) } else { Err("the quorum has no leader") };
         }
         match self.state() {
             State::NotRunning | State::Starting | State::Recovery => Err("recovering"),
@@ -332,34 +333,35 @@ impl Broker {
         }
     }
 
-    /// Where this process stands as a broker.
+    /// Returns the lifecycle state of the broker.
     pub(crate) fn state(&self) -> State {
         self.lifecycle.state()
     }
 
-    /// What is told of the metadata at `listener`: controllers tell what is committed, brokers what they have acted on.
+    /// Returns the metadata for responses on `listener`: the committed image on a controller listener, otherwise the image that
+    /// the broker has applied.
     pub(crate) fn image_at(&self, listener: &Listener) -> Arc<MetadataImage> {
         if listener.is_controller { self.quorum.committed() } else { self.image() }
     }
 
-    /// The newest committed metadata this broker has.
+    /// Returns the latest committed metadata that this broker has.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.quorum.image()
     }
 }
 
-/// Listeners of the controller have limits of their own, as in Kafka, where they are another server.
+/// Controller listeners have separate connection limits, as in Kafka, where they belong to a separate server.
 struct ConnectionTables {
     of_clients: Arc<Connections>,
     of_controller: Arc<Connections>,
 }
 
 impl ConnectionTables {
-    /// With nothing but the limits of `config`; those set meanwhile come with [`follow_limits`].
+    /// Creates the tables with the static limits of `config`. [`follow_limits`] applies the dynamic limits later.
     fn new(config: &Config) -> Self {
-        let table = |of_controller| {
+        let table = |is_controller| {
             let limits =
-                config.connection_limits(&config.properties, &ClientQuotas::default(), of_controller);
+                config.connection_limits(&config.properties, &ClientQuotas::default(), is_controller);
             Connections::new(limits, config.connection_windows())
         };
         Self { of_clients: table(false), of_controller: table(true) }
@@ -383,33 +385,33 @@ async fn expire_sessions(sessions: &Mutex<Sessions>) {
     }
 }
 
-/// Makes the directories and keeps other processes out of them. One whose disk does not let it is left to whoever reads it
-/// next, as long as it is not that of the metadata log.
+/// Creates the log directories and locks them against other processes. An I/O error is fatal only for the metadata log directory.
+/// For other directories, the code that reads them next handles the failure.
 fn lock_directories(config: &Config, disk: &dyn Disk) -> anyhow::Result<Vec<LogDirLock>> {
     let metadata_dir = &config.metadata_dir;
-    let lock = |folder: &PathBuf| {
-        let made = disk.create_dir_all(folder).map_err(anyhow::Error::from);
-        // A disk of the simulation belongs to one process.
+    let lock = |dir: &PathBuf| {
+        let created = disk.create_dir_all(dir).map_err(anyhow::Error::from);
+        // A simulated disk is never shared between processes.
         if cfg!(feature = "simulation") {
-            return made.map(|()| None);
+            return created.map(|()| None);
         }
-        match made.and_then(|()| Ok(LogDirLock::acquire(folder)?)) {
+        match created.and_then(|()| Ok(LogDirLock::acquire(dir)?)) {
             Ok(Some(lock)) => Ok(Some(lock)),
-            Ok(None) => Err(anyhow!("log directory {} is in use by another process", folder.display())),
-            Err(error) if folder != metadata_dir => {
+            Ok(None) => Err(anyhow!("log directory {} is in use by another process", dir.display())),
+            Err(error) if dir != metadata_dir => {
                 let error = format!("{error:#}");
-                tracing::error!(folder = %folder.display(), error, "cannot lock log directory");
+                tracing::error!(dir = %dir.display(), error, "cannot lock log directory");
                 Ok(None)
             }
-            Err(error) => Err(error.context(format!("make log directory {}", folder.display()))),
+            Err(error) => Err(error.context(format!("create log directory {}", dir.display()))),
         }
     };
-    let others = config.log_dirs.iter().filter(|folder| *folder != metadata_dir);
+    let others = config.log_dirs.iter().filter(|dir| *dir != metadata_dir);
     let locks: anyhow::Result<Vec<_>> = std::iter::once(metadata_dir).chain(others).map(lock).collect();
     Ok(locks?.into_iter().flatten().collect())
 }
 
-/// Takes over limits of connections that are set while the broker runs.
+/// Applies dynamic changes of the connection limits.
 async fn follow_limits(broker: Arc<Broker>, stop: CancellationToken) {
     let (mut live, mut quotas) = (broker.live.subscribe(), broker.quotas.subscribe());
     live.mark_changed();
@@ -424,13 +426,13 @@ async fn follow_limits(broker: Arc<Broker>, stop: CancellationToken) {
         }
         let (properties, config) = (live.borrow_and_update().clone(), broker.config.clone());
         let quotas = quotas.borrow_and_update().clone();
-        // Names of hosts are looked up.
+        // Runs on a blocking thread because it resolves host names.
         let limits = task::spawn_blocking(move || {
-            [false, true].map(|of_controller| config.connection_limits(&properties, &quotas, of_controller))
+            [false, true].map(|controller_limits| config.connection_limits(&properties, &quotas, controller_limits))
         });
-        let Ok([of_clients, of_controller]) = limits.await else { continue };
-        broker.connections.of_clients.limit(of_clients);
-        broker.connections.of_controller.limit(of_controller);
+        let Ok([client_limits, controller_limits]) = limits.await else { continue };
+        broker.connections.of_clients.limit(client_limits);
+        broker.connections.of_controller.limit(controller_limits);
     }
 }
 

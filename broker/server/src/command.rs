@@ -1,4 +1,4 @@
-//! The broker as a command: its arguments, its log lines and its signals.
+//! The broker command: arguments, logging setup and signal handling.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -15,35 +15,36 @@ use crate::{AuditLog, Config, ConsoleSettings, HttpListen, LogFormat, install_te
 #[derive(Debug, Parser)]
 #[command(name = "milena-broker", version = env!("MILENA_VERSION"))]
 struct Arguments {
-    /// A server.properties file; without one and without KAFKA_* variables: localhost:9092, data in ./data.
+    /// Path of a server.properties file. Without a file and without KAFKA_* variables, the broker listens on localhost:9092 and
+    /// stores data in ./data.
     properties: Option<std::path::PathBuf>,
-    /// A broker key that wins over file and environment; may be repeated.
+    /// Sets a broker property, overriding the file and the environment. May be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Shape of log lines.
+    /// Format of log lines.
     #[arg(long, env = "MILENA_LOG_FORMAT", value_enum, default_value = "text")]
     log_format: LogFormat,
-    /// Where it is written who does what, as lines of JSON: `stdout` or a file.
+    /// Destination of the audit log (JSON lines): `stdout` or a file.
     #[arg(long, env = "MILENA_AUDIT_LOG", value_name = "FILE")]
     audit_log: Option<String>,
-    /// Principals that the audit log leaves out, such as `User:prober;User:admin`.
+    /// Principals to exclude from the audit log, such as `User:prober;User:admin`.
     #[arg(long, env = "MILENA_AUDIT_EXCLUDE", value_name = "PRINCIPALS", default_value = "")]
     audit_exclude: String,
     #[command(flatten)]
     console: ConsoleSettings,
-    /// Address of /metrics, /livez and /readyz [default: 0.0.0.0:9644, or another port where that one is taken]
+    /// Address of /metrics, /livez and /readyz [default: 0.0.0.0:9644, or another port if 9644 is in use]
     #[arg(long, env = "MILENA_HTTP_LISTEN")]
     http_listen: Option<String>,
-    /// Milliseconds for which a broker that was told to stop goes on answering, though `/readyz` says no, so that
-    /// whatever forwards connections to it finds out before they lead nowhere. A second signal ends it.
+    /// Milliseconds to keep serving requests after a stop signal while `/readyz` reports not ready. This gives load balancers
+    /// time to stop sending new connections. A second signal ends the wait.
     #[arg(long, env = "MILENA_LINGER_MS", default_value_t = 0)]
     linger_ms: u64,
 }
 
-/// Runs a broker until it is told to stop. The first argument is the name of the program.
+/// Runs a broker until it receives a stop signal. The first argument is the program name.
 pub fn command(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments = Arguments::parse_from(arguments);
-    let Ok(_last_words) = install_telemetry(arguments.log_format) else { return ExitCode::FAILURE };
+    let Ok(_flush_guard) = install_telemetry(arguments.log_format) else { return ExitCode::FAILURE };
     match start(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -65,16 +66,16 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("broker").build()?;
     let http_listen = arguments.http_listen.map_or(HttpListen::Anywhere, HttpListen::At);
     let audit = config.audit.clone();
-    let ended = runtime.block_on(run(config, &http_listen, Duration::from_millis(arguments.linger_ms)));
+    let result = runtime.block_on(run(config, &http_listen, Duration::from_millis(arguments.linger_ms)));
     audit.drain();
-    ended
+    result
 }
 
-/// The signals that ask for an orderly stop, as they do of a JVM.
+/// The signals that trigger a clean shutdown, the same as for a JVM.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// `None` where it was ignored when the process began, which is what `nohup` asks for.
+    /// `None` if SIGHUP was ignored at process start, as it is under `nohup`.
     hangup: Option<Signal>,
 }
 
@@ -88,7 +89,7 @@ impl Signals {
         })
     }
 
-    /// Resolves with the next one. Cancel safe.
+    /// Waits for the next signal. Cancel safe.
     async fn next(&mut self) {
         let hangup = async {
             match &mut self.hangup {

@@ -1,9 +1,9 @@
-//! What this process was told to be: node id, roles, listeners, data directories, voters, and every broker key.
+//! The process configuration: node id, roles, listeners, data directories, voters and all broker keys.
 //!
-//! Read once at the start from a `server.properties`, the `KAFKA_*` environment and `--override`s, weakest first;
-//! without any of them the process is a broker on localhost:9092 with its data in `./data`. Nothing is ignored in
-//! silence: a value that Apache Kafka refuses, and every key that promises what is not built, stops the start with one
-//! line; a key that no broker key has brings a warning.
+//! It is read once at startup from `server.properties`, `KAFKA_*` environment variables and `--override` flags, in increasing
+//! order of priority. Without any of them, the process is a broker on localhost:9092 with its data in `./data`. No setting is
+//! ignored silently. A value that Apache Kafka rejects, or a key that enables an unimplemented feature, stops the startup with a
+//! one-line error. An unknown key causes a warning.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,52 +51,52 @@ pub(crate) use voters::{InitialController, Voters};
 pub struct Config {
     pub(crate) node_id: NodeId,
     pub(crate) roles: Roles,
-    /// Every listener, client and controller ones alike, in the order of `listeners`.
+    /// All broker and controller listeners, in the order of `listeners`.
     pub(crate) listeners: Vec<Listener>,
-    /// The directories of the partitions, at least one, each once.
+    /// The log directories. The list is not empty and has no duplicates.
     pub(crate) log_dirs: Vec<PathBuf>,
-    /// The directory of the metadata log, often one of them.
+    /// The directory of the metadata log, often one of `log_dirs`.
     pub(crate) metadata_dir: PathBuf,
-    /// The cluster this process should belong to: formats an empty directory, is checked against a formatted one.
+    /// The expected cluster id. It is used to format an empty directory, and must match a formatted one.
     pub(crate) cluster_id: Option<ByteString>,
     pub(crate) rack: Option<ByteString>,
     pub(crate) voters: Voters,
-    /// Who votes first in a quorum that is recorded in its log. Read when a directory is formatted.
+    /// The initial voters of a dynamic quorum. Used only when a directory is formatted.
     pub(crate) initial_controllers: Vec<InitialController>,
-    /// Topics that are created when the broker serves, unless they are there.
+    /// Topics to create, if they do not exist, when the broker starts serving.
     pub(crate) create_topics: Vec<FirstTopic>,
-    /// Users whose passwords a new cluster begins with. Read when a directory is formatted.
+    /// Users to create in a new cluster. Used only when a directory is formatted.
     pub(crate) create_users: Vec<FirstUser>,
-    /// Where the addresses are that clients are told, if they may change.
+    /// The path from which advertised addresses are read, if they can change at runtime.
     pub(crate) addresses: Option<PathBuf>,
-    /// Listeners that accept TLS and plain text alike, while a cluster moves from one to the other.
+    /// Listeners that accept both TLS and plaintext while a cluster migrates between the two.
     tls_optional: Vec<String>,
-    /// The rule for the names of new topics.
+    /// The naming policy for new topics.
     pub(crate) topic_names: Option<TopicNames>,
-    /// The start rebuilds the aborted index of every log from its transaction markers.
+    /// If true, the aborted transaction index of every log is rebuilt from its transaction markers at startup.
     pub(crate) rebuilds_aborted_indexes: bool,
-    /// Every key that was set; unset ones answer their defaults. What may change while the broker runs is read from
-    /// [`LiveProperties`] instead.
+    /// All keys that were set. Unset keys return their defaults. Read dynamic keys from [`LiveProperties`] instead.
     pub(crate) properties: Properties,
-    /// Absent where everybody may do everything.
+    /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
     pub(crate) access: Option<Arc<AccessSettings>>,
-    /// The logins of the file that a variable for Java names.
+    /// The sections of the JAAS file that `KAFKA_OPTS` refers to.
     logins: Sections,
-    /// Where it is written who does what.
+    /// The audit log.
     pub audit: AuditLog,
-    /// Without an address no console is served.
+    /// Console settings. The console is disabled if it has no address.
     pub console: ConsoleSettings,
-    /// Whether the node has the roles and the id of Kafka's sample file because nobody gave it any.
+    /// True if no roles or node id were configured, so that the node uses those of Kafka's sample file.
     pub(crate) is_sample: bool,
-    /// Keys and certificates, once [`Config::secure`] has read them.
+    /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,
 }
 
 impl Config {
-    /// The text of a properties file that says what the variables of a container say, but for the cluster id.
+    /// Returns the text of a properties file that is equivalent to a container's environment variables, except for the cluster
+    /// id.
     ///
     /// # Errors
-    /// One line for a variable that cannot be obeyed.
+    /// Returns a one-line error for an invalid or unsupported variable.
     pub fn file_of_environment(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<String> {
         source::file_of(variables)
     }
@@ -104,24 +104,24 @@ impl Config {
     /// Reads the configuration from its three sources.
     ///
     /// # Errors
-    /// One line for a key that is unknown, wrong, or promises what is not built.
+    /// Returns a one-line error for a key that is unknown, has an invalid value, or enables an unimplemented feature.
     pub fn load(
         file: Option<&Path>,
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
     ) -> anyhow::Result<Self> {
-        let given = source::read(file, overrides, environment)?;
-        unsupported::refuse(&given.properties)?;
-        constraints::check(&given.properties)?;
-        let mut properties = given.properties;
+        let source_config = source::read(file, overrides, environment)?;
+        unsupported::refuse(&source_config.properties)?;
+        constraints::check(&source_config.properties)?;
+        let mut properties = source_config.properties;
         let roles = roles::parse(&properties)?;
         let node_id = node_id(&properties)?;
-        // Either name stands for both.
+        // `node.id` and `broker.id` are synonyms, so set both.
         for key in [&quorum::NODE_ID, &quorum::BROKER_ID] {
             properties.set(key.name, &node_id.to_string())?;
         }
         let voters = voters::parse(&properties)?;
-        let parsed = listeners::parse(&properties, voters.address_of(node_id), given.is_sample)?;
+        let parsed = listeners::parse(&properties, voters.address_of(node_id), source_config.is_sample)?;
         roles::check(roles, &properties, node_id, &voters, &parsed)?;
         let log_dirs = directories::of_logs(&properties)?;
         let metadata_dir = directories::of_metadata(&properties, &log_dirs);
@@ -129,54 +129,54 @@ impl Config {
             node_id,
             roles,
             voters,
-            initial_controllers: given.initial_controllers,
-            create_topics: given.create_topics,
-            create_users: given.create_users,
-            addresses: given.addresses,
-            tls_optional: given.tls_optional,
-            topic_names: given.topic_names.parse()?,
-            rebuilds_aborted_indexes: given.rebuilds_aborted_indexes,
+            initial_controllers: source_config.initial_controllers,
+            create_topics: source_config.create_topics,
+            create_users: source_config.create_users,
+            addresses: source_config.addresses,
+            tls_optional: source_config.tls_optional,
+            topic_names: source_config.topic_names.parse()?,
+            rebuilds_aborted_indexes: source_config.rebuilds_aborted_indexes,
             listeners: parsed,
             metadata_dir,
             log_dirs,
-            cluster_id: given.cluster_id,
-            // Kubernetes sets the variable to nothing where a node is in no zone.
+            cluster_id: source_config.cluster_id,
+            // Kubernetes sets the variable to an empty string if a node has no zone.
             rack: properties.text(&quorum::BROKER_RACK).filter(|it| !it.is_empty()).map(ByteString::from),
             properties,
-            access: given.access,
-            logins: given.logins,
+            access: source_config.access,
+            logins: source_config.logins,
             audit: AuditLog::default(),
             console: ConsoleSettings::default(),
-            is_sample: given.is_sample,
+            is_sample: source_config.is_sample,
             security: Security::default(),
         })
     }
 
-    /// Reads the keys and certificates of every listener that this process serves or dials.
+    /// Reads the keys and certificates of every listener that this process serves or connects to.
     pub(crate) fn secure(&mut self) -> anyhow::Result<()> {
         let (brokers, controllers) =
             (self.inter_broker_listener(), listeners::controller_names(&self.properties));
-        let dialled = |name: &str| name == brokers || controllers.first().is_some_and(|first| first == name);
-        let mut wanted: Vec<Wanted> = Vec::new();
+        let connects_to = |name: &str| name == brokers || controllers.first().is_some_and(|first| first == name);
+        let mut specs: Vec<Wanted> = Vec::new();
         for listener in &self.listeners {
             let (name, protocol) = (listener.name.clone(), listener.protocol);
-            let (is_dialled, is_of_controllers) = (dialled(&name), listener.is_controller);
-            let takes_both = self.tls_optional.contains(&name);
-            wanted.push(Wanted {
+            let (is_outbound, is_controller) = (connects_to(&name), listener.is_controller);
+            let is_tls_optional = self.tls_optional.contains(&name);
+            specs.push(Wanted {
                 name,
                 protocol,
                 is_served: true,
-                is_dialled,
-                is_of_controllers,
-                takes_both,
+                is_dialled: is_outbound,
+                is_of_controllers: is_controller,
+                takes_both: is_tls_optional,
             });
         }
-        // Those of the controllers, where this process is none.
-        if let Some(name) = controllers.first().filter(|name| wanted.iter().all(|known| known.name != **name))
+        // Add the controller listener if this process is not a controller.
+        if let Some(name) = controllers.first().filter(|name| specs.iter().all(|known| known.name != **name))
         {
             let protocol = listeners::protocol(&self.properties, name, &controllers)?;
             let name = name.clone();
-            wanted.push(Wanted {
+            specs.push(Wanted {
                 name,
                 protocol,
                 is_served: false,
@@ -185,11 +185,11 @@ impl Config {
                 takes_both: false,
             });
         }
-        self.security = Security::load(&self.properties, wanted, self.logins.clone())?;
+        self.security = Security::load(&self.properties, specs, self.logins.clone())?;
         Ok(())
     }
 
-    /// `connections.max.idle.ms`; `None` for never.
+    /// Returns `connections.max.idle.ms`, or `None` if idle connections are never closed.
     pub(crate) fn connections_max_idle(&self) -> Option<Duration> {
         u64::try_from(self.properties.long(&server::CONNECTIONS_MAX_IDLE_MS)).ok().map(Duration::from_millis)
     }
@@ -204,18 +204,18 @@ impl Config {
         self.properties.boolean(&server::AUTO_CREATE_TOPICS_ENABLE)
     }
 
-    /// The name of the listener that brokers use among themselves.
+    /// Returns the name of the inter-broker listener.
     pub(crate) fn inter_broker_listener(&self) -> String {
         listeners::inter_broker(&self.properties)
     }
 
-    /// The listener by which controllers are reached, this one's or others'.
+    /// Returns the name of the listener that is used to connect to controllers.
     pub(crate) fn controller_listener_name(&self) -> ByteString {
         let named = self.properties.list(&quorum::CONTROLLER_LISTENER_NAMES);
         named.first().map(|name| ByteString::from(*name)).unwrap_or_default()
     }
 
-    /// The listener of the controller's traffic.
+    /// Returns this node's controller listener, if it has one.
     pub(crate) fn controller_listener(&self) -> Option<&Listener> {
         self.listeners.iter().find(|listener| listener.is_controller)
     }

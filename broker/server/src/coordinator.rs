@@ -1,12 +1,12 @@
-//! The coordinators of this broker: one task for each partition of their topic that it leads. Groups live in
+//! The coordinators of this broker: one task for each coordinator topic partition that the broker leads. Groups are stored in
 //! `__consumer_offsets`, transactions in `__transaction_state`, share partitions in `__share_group_state`.
 //!
-//! Called by the handlers of APIs with the group, or transactional id, they are about, and by whoever follows the metadata image.
-//! A key belongs to the partition that its hash names; the leader of that partition coordinates it.
+//! Called by API handlers, with a group id or transactional id as the key, and by the task that applies metadata images. The hash
+//! of a key selects a partition, and the leader of that partition is the coordinator for the key.
 //!
-//! - A coordinator begins once the broker's metadata has its leadership, so it never decides by older metadata.
-//! - While a coordinator reads its log, callers wait for a moment and then hear COORDINATOR_LOAD_IN_PROGRESS.
-//! - Where this broker does not lead, they hear NOT_COORDINATOR and look the coordinator up again.
+//! - A coordinator starts only after the broker's metadata shows its leadership, so it never uses older metadata.
+//! - While a coordinator loads its log, callers wait briefly and then get COORDINATOR_LOAD_IN_PROGRESS.
+//! - If this broker does not lead the partition, callers get NOT_COORDINATOR and look up the coordinator again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,20 +42,20 @@ mod shares;
 mod task;
 mod transactions;
 
-/// The topic that remembers groups and their offsets.
+/// The topic that stores groups and their offsets.
 pub(crate) const OFFSETS_TOPIC: &str = topic_name::CONSUMER_OFFSETS;
-/// The topic that remembers transactions.
+/// The topic that stores transaction state.
 pub(crate) const TRANSACTIONS_TOPIC: &str = topic_name::TRANSACTION_STATE;
-/// How long a caller waits for a coordinator that is being loaded, before it is sent away.
+/// How long a caller waits for a loading coordinator before it gets COORDINATOR_LOAD_IN_PROGRESS.
 const LOAD_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How long a coordinator that ended by itself stays down: its log may be one that cannot be read.
+/// Minimum time between two starts of a coordinator that stopped by itself. Its log may be unreadable.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
-/// Pause before a failed cleanup for deleted topics is retried. The retries end with the coordinator.
+/// Pause before a failed cleanup for deleted topics is retried. The retries stop when the coordinator stops.
 const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The coordinators of one kind that run here.
+/// The coordinators of one kind that run on this broker.
 pub(crate) struct Coordinators<K: Kind> {
     surroundings: Surroundings,
     settings: Settings<K::Settings>,
@@ -64,11 +64,11 @@ pub(crate) struct Coordinators<K: Kind> {
     /// Counts the changes of `running`.
     changes: watch::Sender<u64>,
     creation: tokio::sync::Mutex<()>,
-    /// No more are started, and nothing more is carried out.
+    /// Once cancelled, no coordinator is started and no effect is executed.
     stopped: CancellationToken,
 }
 
-/// One coordinator.
+/// Handle to a running coordinator.
 struct Running<K: Kind> {
     term: Term,
     calls: mpsc::Sender<Call<K>>,
@@ -76,7 +76,7 @@ struct Running<K: Kind> {
     stop: CancellationToken,
     task: JoinHandle<()>,
     started: Instant,
-    /// Deleted topics whose state is not removed yet. One task works on them while there are any.
+    /// Deleted topics whose state is not removed yet. A cleanup task runs while the list is not empty.
     deleted_topics: DeletedTopics,
 }
 
@@ -89,28 +89,28 @@ impl<K: Kind> Running<K> {
 }
 
 impl Coordinators<Coordinator> {
-    /// Those of groups, none so far.
-    pub(crate) fn of_groups(surroundings: Surroundings, properties: &Properties) -> Self {
-        let settings = groups::settings(surroundings.node_id, properties);
-        Self::new(surroundings, settings, Arc::new(|never, _| match never {}))
+    /// Creates an empty set of group coordinators.
+    pub(crate) fn of_groups(context: Surroundings, properties: &Properties) -> Self {
+        let settings = groups::settings(context.node_id, properties);
+        Self::new(context, settings, Arc::new(|never, _| match never {}))
     }
 }
 
 impl Coordinators<Transactions> {
-    /// Those of transactions, none so far. `carry_out` writes markers and ends what takes too long.
+    /// Creates an empty set of transaction coordinators. `execute` writes markers and aborts transactions that time out.
     pub(crate) fn of_transactions(
-        surroundings: Surroundings,
+        context: Surroundings,
         properties: &Properties,
-        carry_out: impl Fn(Effect, CancellationToken) + Send + Sync + 'static,
+        execute: impl Fn(Effect, CancellationToken) + Send + Sync + 'static,
     ) -> Self {
-        Self::new(surroundings, transactions::settings(properties), Arc::new(carry_out))
+        Self::new(context, transactions::settings(properties), Arc::new(execute))
     }
 }
 
 impl<K: Kind> Coordinators<K> {
-    fn new(surroundings: Surroundings, settings: Settings<K::Settings>, effects: Effects<K>) -> Self {
+    fn new(context: Surroundings, settings: Settings<K::Settings>, effects: Effects<K>) -> Self {
         Self {
-            surroundings,
+            surroundings: context,
             settings,
             effects,
             running: Mutex::default(),
@@ -120,66 +120,67 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    /// Held by whoever creates the topic: one at a time, and whoever waited finds it.
+    /// Acquires the lock for creating the coordinator topic. One caller creates the topic; the waiting callers then find that it
+    /// exists.
     pub(crate) async fn creation(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.creation.lock().await
     }
 
-    /// The partition of a key, if the topic exists.
+    /// Returns the partition that `key` maps to, or `None` if the topic does not exist.
     pub(crate) fn partition_of(image: &MetadataImage, key: &str) -> Option<PartitionIndex> {
         let count = image.topic(K::TOPIC)?.partition_count();
         (count > 0).then(|| PartitionIndex(java_hash(key).checked_abs().unwrap_or_default() % count))
     }
 
-    /// Asks the coordinator of `key`.
-    pub(crate) async fn call<Q: Question<K>>(&self, key: &str, question: Q) -> Result<Q::Answer, ErrorCode> {
+    /// Sends a request to the coordinator of `key`.
+    pub(crate) async fn call<Q: Question<K>>(&self, key: &str, request: Q) -> Result<Q::Answer, ErrorCode> {
         let partition = Self::partition_of(&self.image(), key).ok_or(ErrorCode::NotCoordinator)?;
-        self.call_at(partition, question).await
+        self.call_at(partition, request).await
     }
 
-    /// Asks the coordinator in a partition.
+    /// Sends a request to the coordinator of `partition`.
     pub(crate) async fn call_at<Q: Question<K>>(
         &self,
         partition: PartitionIndex,
-        question: Q,
+        request: Q,
     ) -> Result<Q::Answer, ErrorCode> {
         let image = self.image();
-        let led = image.partition(K::TOPIC, partition).filter(|led| led.leader == self.surroundings.node_id);
-        led.ok_or(ErrorCode::NotCoordinator)?;
+        let leader_partition = image.partition(K::TOPIC, partition).filter(|leader_partition| leader_partition.leader == self.surroundings.node_id);
+        leader_partition.ok_or(ErrorCode::NotCoordinator)?;
         drop(image);
         self.revive(partition);
         let calls = self.ready(partition).await?;
-        answer::<K, Q>(ask(&calls, question.into_request()).await)
+        answer::<K, Q>(ask(&calls, request.into_request()).await)
     }
 
-    /// Asks every coordinator that runs here.
+    /// Sends a request to every coordinator on this broker.
     pub(crate) async fn call_all<Q: Question<K> + Clone>(
         &self,
-        question: &Q,
+        request: &Q,
     ) -> Vec<Result<Q::Answer, ErrorCode>> {
         let partitions: Vec<_> = self.table().keys().copied().collect();
-        let asked = partitions.into_iter().map(|partition| async move {
+        let pending = partitions.into_iter().map(|partition| async move {
             let calls = self.ready(partition).await?;
-            answer::<K, Q>(ask(&calls, question.clone().into_request()).await)
+            answer::<K, Q>(ask(&calls, request.clone().into_request()).await)
         });
-        futures::future::join_all(asked).await
+        futures::future::join_all(pending).await
     }
 
     fn image(&self) -> Arc<MetadataImage> {
         (self.surroundings.image)()
     }
 
-    /// Cancelled when the coordinators end.
+    /// Returns the token that is cancelled when the coordinators stop.
     pub(crate) fn stopped(&self) -> &CancellationToken {
         &self.stopped
     }
 
-    /// Waits until the coordinator of a partition led here serves.
+    /// Waits until the coordinator of a locally led partition is ready to serve requests.
     async fn ready(&self, partition: PartitionIndex) -> Result<mpsc::Sender<Call<K>>, ErrorCode> {
         let serving = async {
             let mut changes = self.changes.subscribe();
             loop {
-                let running = self.table().get(&partition).map(|one| (one.calls.clone(), one.ready.clone()));
+                let running = self.table().get(&partition).map(|handle| (handle.calls.clone(), handle.ready.clone()));
                 if let Some((calls, mut ready)) = running {
                     return ready
                         .wait_for(|ready| *ready)
@@ -195,25 +196,25 @@ impl<K: Kind> Coordinators<K> {
             .unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))
     }
 
-    /// Starts and stops coordinators as leadership moves, and says which topics are gone. To be called
-    /// after `partitions` has taken in the same change.
+    /// Starts and stops coordinators after leadership changes and notifies them of deleted topics. Must be called after
+    /// `partitions` has applied the same change.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) {
         let all = image.topic(K::TOPIC).into_iter().flat_map(|topic| topic.partitions());
-        let mut led = BTreeMap::new();
+        let mut leader_logs = BTreeMap::new();
         for (index, _) in all.filter(|(_, partition)| partition.leader == self.surroundings.node_id) {
             match self.surroundings.led_here(K::TOPIC, index) {
-                Ok(here) => drop(led.insert(index, here)),
-                Err(code) => tracing::warn!(%code, %index, "partition of a coordinator is not there yet"),
+                Ok(here) => drop(leader_logs.insert(index, here)),
+                Err(code) => tracing::warn!(%code, %index, "coordinator partition is not available yet"),
             }
         }
-        self.stop_others(&led);
-        for (index, (term, led)) in led {
-            self.start_unless(index, term, led, |running| running.term == term);
+        self.stop_others(&leader_logs);
+        for (index, (term, leader_logs)) in leader_logs {
+            self.start_unless(index, term, leader_logs, |running| running.term == term);
         }
         self.forget_topics(delta);
     }
 
-    /// Starts the missing coordinators, again and again: open transactions must end even if no client calls.
+    /// Periodically starts missing coordinators, because open transactions must complete even if no client sends a request.
     pub(crate) async fn keep_running(&self) {
         loop {
             tokio::time::sleep(RESTART_PAUSE).await;
@@ -222,32 +223,32 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    /// Starts the coordinator of a partition led here whose log was missing, or failed, when the term began.
+    /// Starts the coordinator of a locally led partition whose log was missing or had failed at the start of the term.
     fn revive(&self, index: PartitionIndex) {
-        if let Ok((term, led)) = self.surroundings.led_here(K::TOPIC, index) {
-            self.start_unless(index, term, led, |running| running.term != term || !running.may_start_again());
+        if let Ok((term, leader_log)) = self.surroundings.led_here(K::TOPIC, index) {
+            self.start_unless(index, term, leader_log, |running| running.term != term || !running.may_start_again());
         }
     }
 
-    fn start_unless(&self, index: PartitionIndex, term: Term, led: Led, stays: impl Fn(&Running<K>) -> bool) {
+    fn start_unless(&self, index: PartitionIndex, term: Term, leader_log: Led, keep: impl Fn(&Running<K>) -> bool) {
         let mut table = self.table();
-        if !table.get(&index).is_some_and(stays) && !self.stopped.is_cancelled() {
-            table.insert(index, self.start(index, term, led));
+        if !table.get(&index).is_some_and(keep) && !self.stopped.is_cancelled() {
+            table.insert(index, self.start(index, term, leader_log));
             self.changes.send_modify(|changes| *changes += 1);
         }
     }
 
-    fn start(&self, index: PartitionIndex, term: Term, journal: impl Journal) -> Running<K> {
+    fn start(&self, index: PartitionIndex, term: Term, coordinator_log: impl Journal) -> Running<K> {
         let (calls, received) = mpsc::channel(CALLS_MAX);
         let (serves, ready) = watch::channel(false);
         let stop = CancellationToken::new();
-        let terms = Terms {
+        let context = Terms {
             settings: self.settings.clone(),
             effects: self.effects.clone(),
             image: self.surroundings.image.clone(),
             epoch: term.1,
         };
-        let run = task::run(journal, terms, received, serves, stop.clone());
+        let run = task::run(coordinator_log, context, received, serves, stop.clone());
         let reached = stop.clone().run_until_cancelled_owned(self.surroundings.clone().reached(index, term));
         let task = crate::runtime::task::keep("coordinator", async move {
             if reached.await.is_some() {
@@ -258,16 +259,16 @@ impl<K: Kind> Coordinators<K> {
         Running { term, calls, ready, stop, task, started: Instant::now(), deleted_topics: Arc::default() }
     }
 
-    fn stop_others(&self, led: &BTreeMap<PartitionIndex, (Term, Led)>) {
+    fn stop_others(&self, leader_logs: &BTreeMap<PartitionIndex, (Term, Led)>) {
         self.table().retain(|index, running| {
-            // A task that ended by itself lost its log; it starts anew if this broker leads again.
-            let is_led = led.get(index).is_some_and(|(term, _)| *term == running.term);
-            let stays = is_led && !running.task.is_finished();
-            if !stays {
+            // A task that stopped by itself has lost its log. It is restarted if this broker leads the partition again.
+            let is_led = leader_logs.get(index).is_some_and(|(term, _)| *term == running.term);
+            let keep = is_led && !running.task.is_finished();
+            if !keep {
                 running.stop.cancel();
                 tracing::debug!(topic = K::TOPIC, %index, "coordinator stopped");
             }
-            stays
+            keep
         });
     }
 
@@ -289,16 +290,16 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    /// Ends every coordinator; whoever waits hears NOT_COORDINATOR.
+    /// Stops every coordinator. Waiting callers get NOT_COORDINATOR.
     pub(crate) async fn stop(&self) {
         let running = {
             let mut table = self.table();
             self.stopped.cancel();
             std::mem::take(&mut *table)
         };
-        running.values().for_each(|one| one.stop.cancel());
-        for one in running.into_values() {
-            let _ = one.task.await;
+        running.values().for_each(|handle| handle.stop.cancel());
+        for handle in running.into_values() {
+            let _ = handle.task.await;
         }
     }
 
@@ -307,7 +308,7 @@ impl<K: Kind> Coordinators<K> {
     }
 }
 
-/// Has a coordinator remove its state of the `pending` topics, until none is left or the coordinator ends.
+/// Sends cleanup requests for the `pending` topics to a coordinator, until the list is empty or the coordinator stops.
 async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTopics) {
     let lock = || pending.lock().unwrap_or_else(PoisonError::into_inner);
     while !calls.is_closed() {
@@ -333,12 +334,12 @@ fn answer<K: Kind, Q: Question<K>>(reply: Result<K::Reply, ErrorCode>) -> Result
 }
 
 async fn ask<K: Kind>(calls: &mpsc::Sender<Call<K>>, request: K::Request) -> Result<K::Reply, ErrorCode> {
-    let (answer, answered) = oneshot::channel();
-    calls.send(Call { request, answer }).await.map_err(|_| ErrorCode::NotCoordinator)?;
-    answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+    let (reply_sender, reply_receiver) = oneshot::channel();
+    calls.send(Call { request, answer: reply_sender }).await.map_err(|_| ErrorCode::NotCoordinator)?;
+    reply_receiver.await.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 
-/// Java's `String.hashCode`: over UTF-16 units, wrapping.
+/// Computes Java's `String.hashCode`: over UTF-16 code units, with wrapping arithmetic.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }

@@ -1,10 +1,11 @@
-//! The side door for machines: `/metrics`, `/metrics/kafka-exporter`, `/metrics/certificates`, `/livez`, `/readyz`.
+//! HTTP endpoints for metrics and health checks: `/metrics`, `/metrics/kafka-exporter`, `/metrics/certificates`, `/livez`,
+//! `/readyz`.
 //!
-//! `/livez` says that the process turns its event loop and that no task it needs has panicked. It never depends on the
-//! quorum: restarting a broker does not mend its peers. `/readyz` says that the logs are recovered and this broker is
-//! registered and unfenced; of a process that is only a controller, that it knows a leader of the quorum.
+//! `/livez` succeeds if the event loop runs and no essential task has panicked. It never depends on the quorum, because
+//! restarting a broker does not repair its peers. `/readyz` succeeds if the logs are recovered and this broker is registered and
+//! unfenced. A controller-only process is ready when it has found a quorum leader.
 //!
-//! Connections have the same time-outs as those of the console.
+//! Connections have the same timeouts as console connections.
 
 pub(crate) mod console;
 pub(crate) mod prometheus;
@@ -33,24 +34,24 @@ use crate::runtime::task;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The port of the pages where nobody asked for another one.
+/// The default port of the HTTP endpoints.
 const PORT: u16 = 9644;
-/// Open connections. A further one closes the oldest: if it had to wait, idle peers could make a liveness probe fail.
+/// Maximum number of open connections. A further connection closes the oldest one. If it had to wait instead, idle peers could
+/// make a liveness probe fail.
 const CONNECTIONS_MAX: usize = 32;
 /// Pause after a failed accept, for example when the process has no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Where the pages are served.
+/// The listen address of the metrics and health endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HttpListen {
-    /// On port 9644 of every address, or on a port of the system's choice where that one is taken. Never a reason not to
-    /// start.
+    /// Port 9644 on all interfaces, or an ephemeral port if that port is in use. A bind failure never stops the startup.
     Anywhere,
-    /// On this `host:port` and nowhere else. The host `0.0.0.0` stands for every address, of IPv6 too, as it does in Java.
+    /// Exactly this `host:port`. As in Java, the host `0.0.0.0` means all addresses, including IPv6.
     At(String),
 }
 
-/// What the pages show; the broker appears once its quorum runs.
+/// The data behind the HTTP endpoints. `broker` is set once the broker's quorum is running.
 #[derive(Clone)]
 pub(crate) struct Pages {
     pub(crate) metrics: Metrics,
@@ -60,7 +61,8 @@ pub(crate) struct Pages {
 
 const EVERYWHERE: &str = "0.0.0.0";
 
-/// Listens at `host:port`. Kubernetes probes a pod at the address that it has, of whichever family.
+/// Listens on `host:port`. The wildcard host includes IPv6, because Kubernetes probes a pod on its IP address, which can be IPv4
+/// or IPv6.
 async fn listen(address: &str) -> io::Result<TcpListener> {
     let port = address.strip_prefix(EVERYWHERE).and_then(|rest| rest.strip_prefix(':')?.parse().ok());
     if let Some(port) = port {
@@ -73,13 +75,13 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// Binds the socket of the pages and says where it is; `None` where there is none to be had and nobody asked for one.
-pub(crate) async fn bind(wanted: &HttpListen) -> anyhow::Result<Option<TcpListener>> {
-    let address = match wanted {
+/// Binds the HTTP socket and logs its address. Returns `None` if no address was configured and no port can be bound.
+pub(crate) async fn bind(http_listen: &HttpListen) -> anyhow::Result<Option<TcpListener>> {
+    let address = match http_listen {
         HttpListen::At(address) => address.clone(),
         HttpListen::Anywhere => format!("{EVERYWHERE}:{PORT}"),
     };
-    let (socket, refused) = match (listen(&address).await, wanted) {
+    let (socket, bind_error) = match (listen(&address).await, http_listen) {
         (Ok(socket), _) => (socket, None),
         (Err(error), HttpListen::At(_)) => {
             return Err(error).with_context(|| format!("bind {address} for metrics and health"));
@@ -87,30 +89,30 @@ pub(crate) async fn bind(wanted: &HttpListen) -> anyhow::Result<Option<TcpListen
         (Err(error), HttpListen::Anywhere) => match listen(&format!("{EVERYWHERE}:0")).await {
             Ok(socket) => (socket, Some(error)),
             Err(_) => {
-                tracing::warn!(%error, "serving no metrics and no health, port {PORT} cannot be had");
+                tracing::warn!(%error, "cannot bind port {PORT}; metrics and health endpoints are disabled");
                 return Ok(None);
             }
         },
     };
     let address = socket.local_addr()?;
-    match refused {
+    match bind_error {
         None => tracing::info!(%address, "serving metrics and health"),
         Some(error) => {
-            tracing::warn!(%error, %address, "port {PORT} is taken, serving metrics and health elsewhere")
+            tracing::warn!(%error, %address, "port {PORT} is in use; serving metrics and health on another port")
         }
     }
     Ok(Some(socket))
 }
 
-/// Serves the pages on `socket` until `stop`.
-pub(crate) async fn serve(socket: TcpListener, pages: Pages, stop: CancellationToken) {
+/// Serves the HTTP endpoints on `socket` until `stop` is cancelled.
+pub(crate) async fn serve(socket: TcpListener, state: Pages, stop: CancellationToken) {
     let router = Router::new()
         .route("/livez", get(live))
         .route("/readyz", get(ready))
-        .route("/metrics", get(async |pages| metrics(pages, Dialect::Milena).await))
-        .route("/metrics/kafka-exporter", get(async |pages| metrics(pages, Dialect::KafkaExporter).await))
-        .route("/metrics/certificates", get(async |pages| metrics(pages, Dialect::Certificates).await))
-        .with_state(pages);
+        .route("/metrics", get(async |state| metrics(state, Dialect::Milena).await))
+        .route("/metrics/kafka-exporter", get(async |state| metrics(state, Dialect::KafkaExporter).await))
+        .route("/metrics/certificates", get(async |state| metrics(state, Dialect::Certificates).await))
+        .with_state(state);
     let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
     while let Some(accepted) = stop.run_until_cancelled(socket.accept()).await {
         let (stream, peer) = match accepted {
@@ -140,16 +142,16 @@ async fn live() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, panicked.join("\n") + "\n").into_response()
 }
 
-async fn ready(State(pages): State<Pages>) -> Response {
-    match pages.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
+async fn ready(State(state): State<Pages>) -> Response {
+    match state.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
-        Err(instead) => (StatusCode::SERVICE_UNAVAILABLE, format!("{instead}\n")).into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }
 
-async fn metrics(State(pages): State<Pages>, dialect: Dialect) -> Response {
-    let broker = pages.broker.get().cloned();
-    match prometheus::render(pages.metrics, &pages.ends, broker, dialect).await {
+async fn metrics(State(state): State<Pages>, dialect: Dialect) -> Response {
+    let broker = state.broker.get().cloned();
+    match prometheus::render(state.metrics, &state.ends, broker, dialect).await {
         Ok(text) => ([(CONTENT_TYPE, OPENMETRICS)], text).into_response(),
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "cannot write metrics");
@@ -174,8 +176,8 @@ mod tests {
             let reached = tokio::net::TcpStream::connect((host, port)).await;
             assert!(reached.is_ok(), "{host}: {reached:?}");
         }
-        let taken = listen(&format!("0.0.0.0:{port}")).await;
-        assert_eq!(taken.expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);
+        let second_bind = listen(&format!("0.0.0.0:{port}")).await;
+        assert_eq!(second_bind.expect_err("the port is in use").kind(), io::ErrorKind::AddrInUse);
     }
 
     #[tokio::test]
@@ -185,9 +187,9 @@ mod tests {
 
         let socket = listen("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let pages =
+        let state =
             Pages { metrics: Metrics::new(std::iter::empty()), ends: Arc::default(), broker: Arc::default() };
-        tokio::spawn(serve(socket, pages, CancellationToken::new()));
+        tokio::spawn(serve(socket, state, CancellationToken::new()));
         let mut idle = Vec::new();
         for _ in 0..100 {
             idle.push(TcpStream::connect(address).await.unwrap());

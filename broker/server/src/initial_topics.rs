@@ -1,4 +1,4 @@
-//! Creates the topics of `create.topics` once the broker serves.
+//! Creates the topics listed in `create.topics` after the broker has started.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use milena_protocol::ErrorCode;
 use crate::config::{Config, FirstTopic};
 use crate::rpc::local_client;
 
-/// How long other brokers may take to come, if a topic has replicas there.
+/// How long to wait for the other brokers that a topic's replication factor requires.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Creates every topic that is not there. What fails is logged.
+/// Creates every topic that does not exist. Failures are logged.
 pub(crate) async fn create(config: &Config) {
     let Some(admin) = local_client::admin(config) else { return };
     for topic in &config.create_topics {
@@ -21,20 +21,20 @@ pub(crate) async fn create(config: &Config) {
         let created = patiently(PATIENCE, async || {
             let mut results = admin.create_topics(&new, false).await?;
             match results.remove(&topic.name) {
-                Some(Err(refused)) if refused.code == ErrorCode::TopicAlreadyExists => Ok(false),
-                // Others may still be starting.
-                Some(Err(mut refused)) if refused.code == ErrorCode::InvalidReplicationFactor => {
-                    refused.code = ErrorCode::LeaderNotAvailable;
-                    Err(refused.into())
+                Some(Err(rejection)) if rejection.code == ErrorCode::TopicAlreadyExists => Ok(false),
+                // Other brokers may still be starting.
+                Some(Err(mut rejection)) if rejection.code == ErrorCode::InvalidReplicationFactor => {
+                    rejection.code = ErrorCode::LeaderNotAvailable;
+                    Err(rejection.into())
                 }
-                Some(Err(refused)) => Err(refused.into()),
+                Some(Err(rejection)) => Err(rejection.into()),
                 _ => Ok(true),
             }
         });
         match created.await {
-            Ok(true) => tracing::info!(name = topic.name, "topic of create.topics created"),
+            Ok(true) => tracing::info!(name = topic.name, "created topic listed in create.topics"),
             Ok(false) => {}
-            Err(error) => tracing::error!(name = topic.name, %error, "create a topic of create.topics"),
+            Err(error) => tracing::error!(name = topic.name, %error, "cannot create topic listed in create.topics"),
         }
     }
 }

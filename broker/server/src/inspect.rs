@@ -1,5 +1,4 @@
-//! What the simulation sees of the brokers in its process, and the mistake that it can build into them to see whether it
-//! finds it.
+//! Lets the simulation inspect the brokers in its process, and inject a bug to verify that the simulation detects it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,49 +16,49 @@ thread_local! {
     static BROKERS: RefCell<BTreeMap<HostId, Weak<Broker>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// A broker that runs now.
+/// Read-only access to a running broker.
 pub struct Sight(Arc<Broker>);
 
-/// Who leads the metadata quorum, as this broker believes.
+/// This broker's view of the metadata quorum leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quorum {
-    /// The leader.
+    /// The leader's node id, if known.
     pub leader: Option<NodeId>,
-    /// Its epoch.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// It is this one.
+    /// True if this node is the leader.
     pub is_local: bool,
 }
 
 /// A replica of a partition on this broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replica {
-    /// The topic.
+    /// The topic name.
     pub topic: ByteString,
-    /// Its id.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// The partition.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// The epoch in which it leads or follows.
+    /// The leader epoch in which the replica leads or follows.
     pub leader_epoch: LeaderEpoch,
-    /// It leads.
+    /// True if this replica is the leader.
     pub is_leader: bool,
-    /// The end of what it knows to be committed.
+    /// The high watermark known to this replica.
     pub high_watermark: Offset,
-    /// The end of what is decided.
+    /// The offset below which all transactions are committed or aborted.
     pub last_stable_offset: Offset,
-    /// The start of its log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The end of its log.
+    /// The log end offset.
     pub log_end: Offset,
 }
 
-/// The broker that runs on `host`.
+/// Returns the broker that runs on `host`.
 pub fn broker(host: HostId) -> Option<Sight> {
     BROKERS.with_borrow(|brokers| brokers.get(&host).and_then(Weak::upgrade)).map(Sight)
 }
 
-/// The broker whose task calls has begun.
+/// Registers a started broker under the simulated host of the calling task.
 pub(crate) fn begun(broker: &Arc<Broker>) {
     if let Some(host) = task::current() {
         BROKERS.with_borrow_mut(|brokers| brokers.insert(host, Arc::downgrade(broker)));
@@ -67,19 +66,19 @@ pub(crate) fn begun(broker: &Arc<Broker>) {
 }
 
 impl Sight {
-    /// Who leads the metadata quorum.
+    /// Returns this broker's view of the metadata quorum leader.
     pub fn quorum(&self) -> Quorum {
         let leader = self.0.quorum.leader();
         let leader = leader.borrow();
         Quorum { leader: leader.id, epoch: leader.epoch, is_local: leader.is_local }
     }
 
-    /// The committed metadata.
+    /// Returns the committed metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.0.quorum.committed()
     }
 
-    /// The replicas that are here.
+    /// Returns the replicas on this broker.
     pub fn replicas(&self) -> Vec<Replica> {
         let replica = |partition: Arc<crate::replica::partition::Partition>| {
             let progress = partition.progress();
@@ -98,12 +97,12 @@ impl Sight {
         self.0.partitions.all().into_iter().map(replica).collect()
     }
 
-    /// The epoch of its registration, once it knows of one.
+    /// Returns the broker epoch, or `None` before the broker is registered.
     pub fn broker_epoch(&self) -> Option<i64> {
         Some(self.0.lifecycle.epoch()).filter(|epoch| *epoch >= 0)
     }
 
-    /// Clients are served, and the cluster counts on it.
+    /// Returns true if the broker serves clients and is not fenced.
     pub fn is_ready(&self) -> bool {
         self.0.readiness().is_ok()
     }

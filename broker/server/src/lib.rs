@@ -1,15 +1,17 @@
-//! The broker: bind, recover, serve, stop in order. [`command`] reads the arguments and says when to stop.
+//! The broker's startup and shutdown. [`command`] parses the arguments and handles stop signals.
 //!
-//! Order of a start: listeners are bound (early clients wait in the backlog), the quorum replays the metadata log,
-//! controllers are served, the broker registers and catches up, partitions recover, the broker is unfenced, clients are
-//! served. Order of a stop: leaderships move to others, whoever dials learns that this broker goes, no new connections,
-//! what was begun is answered, coordinators and the quorum end, connections of controllers close, partitions are flushed
-//! and marked clean.
+//! Startup order: listeners are bound (early clients wait in the backlog), the quorum replays the metadata log, controller
+//! listeners accept connections, the broker registers and catches up, partitions recover, the broker is unfenced, and client
+//! listeners accept connections.
 //!
-//! With the feature `simulation` the network and the tasks are those of the simulation (`net`, `task`), and nothing else
-//! is different. A binary that is shipped never has it.
+//! Shutdown order: leaderships move to other brokers, connecting clients learn that this broker is shutting down, listeners stop
+//! accepting, in-flight requests complete, the coordinators and the quorum stop, controller connections close, and partitions are
+//! flushed and marked clean.
+//!
+//! The `simulation` feature replaces the network and the tasks (`net`, `task`) with simulated ones and changes nothing else.
+//! Released binaries never enable it.
 
-// Standard error may be full or stalled; `telemetry` outlives that.
+// Standard error may be full or blocked. The `logging` module handles that; direct printing does not.
 #![warn(clippy::print_stderr)]
 
 mod api;
@@ -60,11 +62,11 @@ pub use crate::config::{Config, ConsoleSettings};
 pub use crate::http::HttpListen;
 pub use crate::logging::{AuditLog, LogFormat, install as install_telemetry};
 
-/// How long an orderly stop waits for requests in flight.
+/// How long a clean shutdown waits for in-flight requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs a broker until `stop` resolves, or it fails with the reason. `http_listen` says where its pages are; without it there
-/// are none. A broker that was told to stop goes on answering for `linger`, or until it is told again.
+/// Runs a broker until `stop` resolves or the broker fails. `http_listen` is the address of the HTTP endpoints; `None` disables
+/// them. After `stop` resolves, the broker keeps serving for `linger`, or until `stop` resolves again.
 pub async fn run(
     mut config: Config,
     disk: Arc<dyn Disk>,
@@ -72,21 +74,21 @@ pub async fn run(
     linger: Duration,
     mut stop: impl AsyncFnMut(),
 ) -> anyhow::Result<()> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     config.secure()?;
     let bound = listener::bind(&mut config).await?;
     let metrics = Metrics::new(dispatch::advertised().iter().map(|api| (api.key, api.name)));
     let pages = http::Pages { metrics, ends: Arc::default(), broker: Arc::new(OnceLock::new()) };
     let pages_stop = CancellationToken::new();
-    if let Some(wanted) = http_listen
-        && let Some(socket) = http::bind(wanted).await?
+    if let Some(listen) = http_listen
+        && let Some(socket) = http::bind(listen).await?
     {
         task::keep("pages", http::serve(socket, pages.clone(), pages_stop.clone()));
     }
     if cluster_id::is_missing(&config, &*disk) {
         let learned = tokio::select! {
             () = stop() => return Ok(()),
-            failure = late(&config, began) => return Err(failure),
+            failure = late(&config, started_at) => return Err(failure),
             learned = cluster_id::learn(&config) => learned,
         };
         config.cluster_id = Some(learned);
@@ -94,21 +96,21 @@ pub async fn run(
     let broker = Broker::open(Arc::new(config), disk, pages.metrics.clone(), transactions::carry_out).await?;
     #[cfg(feature = "simulation")]
     inspect::begun(&broker);
-    // First, so that whoever was served finds its traces on the pages.
+    // Set before any request is served, so that the HTTP endpoints reflect every served request.
     pages.broker.set(broker.clone()).ok();
-    let (of_controllers, of_clients): (Vec<_>, Vec<_>) = bound.into_iter().partition(Bound::is_controller);
+    let (controller_listeners, client_listeners): (Vec<_>, Vec<_>) = bound.into_iter().partition(Bound::is_controller);
     let (controllers, clients) = (Served::default(), Served::default());
-    listener::accept(&broker, of_controllers, &controllers.tasks, &controllers.stop);
+    listener::accept(&broker, controller_listeners, &controllers.tasks, &controllers.stop);
     let failure = tokio::select! {
         () = stop() => None,
-        failure = serve(&broker, of_clients, &clients, began) => Some(failure),
+        failure = serve(&broker, client_listeners, &clients, started_at) => Some(failure),
     };
     tracing::info!("broker stopping");
-    let gone_at = Instant::now() + linger;
+    let linger_deadline = Instant::now() + linger;
     broker.leave().await;
     if failure.is_none() {
         tokio::select! {
-            () = tokio::time::sleep_until(gone_at) => {}
+            () = tokio::time::sleep_until(linger_deadline) => {}
             () = stop() => {}
         }
     }
@@ -121,12 +123,12 @@ pub async fn run(
     failure.map_or(Ok(()), Err)
 }
 
-/// Serves clients until the broker fails, and yields the reason.
-async fn serve(broker: &Arc<Broker>, bound: Vec<Bound>, clients: &Served, began: Instant) -> anyhow::Error {
+/// Serves clients until the broker fails, and returns the cause.
+async fn serve(broker: &Arc<Broker>, bound: Vec<Bound>, clients: &Served, started_at: Instant) -> anyhow::Error {
     let joined = tokio::select! {
         joined = broker.join(&clients.tasks, &clients.stop) => joined,
         failure = broker.failed() => Err(failure),
-        failure = late(&broker.config, began) => Err(failure),
+        failure = late(&broker.config, started_at) => Err(failure),
     };
     if let Err(failure) = joined {
         return failure;
@@ -142,18 +144,18 @@ async fn serve(broker: &Arc<Broker>, bound: Vec<Bound>, clients: &Served, began:
     broker.failed().await
 }
 
-/// Resolves when the start has taken longer than `server.max.startup.time.ms`.
-async fn late(config: &Config, began: Instant) -> anyhow::Error {
+/// Returns an error once startup has taken longer than `server.max.startup.time.ms`.
+async fn late(config: &Config, started_at: Instant) -> anyhow::Error {
     let limit_ms = config.properties.long(&SERVER_MAX_STARTUP_TIME_MS);
     if limit_ms == i64::MAX {
         std::future::pending::<()>().await;
     }
     let limit = Duration::from_millis(u64::try_from(limit_ms).unwrap_or_default());
-    tokio::time::sleep(limit.saturating_sub(began.elapsed())).await;
-    anyhow!("the start took longer than server.max.startup.time.ms={limit_ms}")
+    tokio::time::sleep(limit.saturating_sub(started_at.elapsed())).await;
+    anyhow!("startup took longer than server.max.startup.time.ms={limit_ms}")
 }
 
-/// What serves one kind of listeners, and how it ends.
+/// The tasks that serve one kind of listener, and the token that stops them.
 #[derive(Default)]
 struct Served {
     tasks: TaskTracker,
@@ -161,7 +163,7 @@ struct Served {
 }
 
 impl Served {
-    /// Answers what was begun and closes every connection.
+    /// Completes in-flight requests and closes every connection.
     async fn end(&self) {
         self.stop.cancel();
         self.tasks.close();

@@ -1,7 +1,7 @@
 //! Log output: human-readable lines or JSON, filtered by `RUST_LOG` (default `info`).
 //!
-//! Nothing else writes to the outputs of the process: a full or stalled one would end or block the thread that logs.
-//! [`Output`] takes every line, those of panics too.
+//! All output of the process, including panic messages, goes through [`Output`]. A direct write to a full or stalled output would
+//! panic or block the thread that logs.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
@@ -19,31 +19,31 @@ mod output;
 pub use audit_log::AuditLog;
 use output::Output;
 
-/// How long the end of the process waits for its last lines to be written.
+/// Maximum time that the process waits at exit for buffered lines to be written.
 const LAST_WORDS_PATIENCE: Duration = Duration::from_secs(1);
 
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
-/// The shape of a log line.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For machines.
+    /// One JSON object per line.
     Json,
 }
 
-/// Writes out what was logged when it is dropped, which is at the end of the process.
+/// Flushes the buffered log lines when dropped. Keep it until the process exits.
 #[derive(Debug)]
 #[must_use]
 pub struct LastWords(());
 
-/// Installs the process's subscriber, once. Lines go to standard error.
+/// Installs the global tracing subscriber, which writes to standard error. Call it only once.
 ///
 /// # Errors
-/// If no thread can be started.
+/// Fails if the writer thread cannot be started.
 pub fn install(format: LogFormat) -> io::Result<LastWords> {
     let output = Output::to(StandardError)?;
     OUTPUT.set(output.clone()).ok();
@@ -59,7 +59,7 @@ pub fn install(format: LogFormat) -> io::Result<LastWords> {
     Ok(LastWords(()))
 }
 
-/// The level of Confluent's images, in our words.
+/// Converts the log4j level variable of Confluent's images to a tracing level.
 fn level_of_log4j() -> &'static str {
     let level = std::env::var("KAFKA_LOG4J_ROOT_LOGLEVEL").unwrap_or_default().to_uppercase();
     match level.as_str() {
@@ -72,7 +72,7 @@ fn level_of_log4j() -> &'static str {
     }
 }
 
-/// Writes the line of `MILENA_READY_LINE`, whatever the level of the log: programs that start a broker wait for a text.
+/// Writes the text of `MILENA_READY_LINE` regardless of the log level. Programs that start a broker wait for this text.
 pub(crate) fn announce() {
     let Some(mut output) = OUTPUT.get().cloned() else { return };
     let line = std::env::var("MILENA_READY_LINE").unwrap_or_default();
@@ -86,12 +86,12 @@ pub(crate) fn announce() {
     output.write_all(format!("{line}\n").as_bytes()).ok();
 }
 
-/// Log lines that could not be written so far.
+/// Returns the number of log lines that could not be written.
 pub(crate) fn lost_lines() -> u64 {
     OUTPUT.get().map_or(0, Output::lost)
 }
 
-/// Panics so far.
+/// Returns the number of panics since the process started.
 pub(crate) fn panics() -> u64 {
     PANICS.load(Ordering::Relaxed)
 }
@@ -104,7 +104,7 @@ impl Drop for LastWords {
     }
 }
 
-/// In the place of the standard library's hook, which writes to standard error itself.
+/// Replaces the standard library's panic hook, which writes directly to standard error.
 fn log_panic(panic: &PanicHookInfo<'_>) {
     PANICS.fetch_add(1, Ordering::Relaxed);
     let current = std::thread::current();
@@ -114,7 +114,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
         let location = panic.location().map(ToString::to_string).unwrap_or_default();
         tracing::error!(thread, location, "panicked: {reason}");
     } else if let Some(mut output) = OUTPUT.get().cloned() {
-        // A filter for other lines hides no panic.
+        // Report the panic even if the log filter disables errors.
         writeln!(output, "thread {thread}: {panic}").ok();
     }
     let backtrace = Backtrace::capture();
@@ -123,7 +123,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// Standard error without the lock of the standard library: a write that stalls would hold it.
+/// Writes to standard error without the standard library's lock, because a stalled write would keep holding it.
 struct StandardError;
 
 impl Write for StandardError {

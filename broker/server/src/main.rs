@@ -1,4 +1,4 @@
-//! The broker process. What it does is the library's, which the command-line tools contain too.
+//! The broker binary. The implementation is in the library, which the command-line tools also link.
 
 use std::process::ExitCode;
 

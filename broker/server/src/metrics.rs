@@ -1,8 +1,8 @@
-//! What the broker counts, in Prometheus form; docs/metrics.md lists every metric and a test holds it against the page.
+//! The broker's Prometheus metrics. docs/metrics.md lists every metric, and a test compares that list with the metrics page.
 //!
-//! Names are stable: `milena_` + noun + unit. What happens on the way of a request costs relaxed additions to atomics
-//! that were made before ([`Requests`], [`Traffic`] of each topic); everything that already is a number somewhere
-//! (offsets, sizes, groups) is read when the page is asked for ([`crate::http::prometheus`]).
+//! Names are stable: `milena_` + noun + unit. On the request path, recording costs only relaxed additions to preallocated atomics
+//! ([`Requests`], and [`Traffic`] for each topic). Values that already exist elsewhere (offsets, sizes, groups) are read at
+//! scrape time ([`crate::http::prometheus`]).
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(crate) use page::{Family, Page, family};
 #[derive(Clone)]
 pub(crate) struct Metrics(Arc<Series>);
 
-/// The series by noun.
+/// All recorded series, grouped by subject.
 pub(crate) struct Series {
     pub(crate) requests: Requests,
     pub(crate) connections: Connections,
@@ -51,7 +51,7 @@ impl std::ops::Deref for Metrics {
 }
 
 impl Metrics {
-    /// With a series for each API, by its key and name.
+    /// Creates the metrics with a series for each API. `apis` yields the API keys and names.
     pub(crate) fn new(apis: impl Iterator<Item = (i16, &'static str)>) -> Self {
         Self(Arc::new(Series {
             requests: Requests::new(apis),
@@ -63,7 +63,7 @@ impl Metrics {
         }))
     }
 
-    /// `disk`, with the time measured that it takes to make something durable.
+    /// Wraps `disk` so that its fsync times are recorded.
     pub(crate) fn measure(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(disk::MeasuredDisk::new(disk, self.sync_time.clone()))
     }

@@ -1,13 +1,13 @@
-//! The metadata quorum inside this process: a replica of the metadata log, the controller while this node leads, and the
-//! images it gives to the broker.
+//! The metadata quorum in this process: a replica of the metadata log, the controller while this node leads, and the metadata
+//! images for the broker.
 //!
-//! It runs on a thread of its own, so that nothing the broker does can hold up an election, and answers a request to the
-//! controller when three things are true: its records are on the disks of a majority, and this broker has acted on the
-//! image that holds them. A failure of the log ends the quorum; [`QuorumHandle::failed`] then tells why.
+//! The quorum runs on a dedicated thread, so that broker work cannot delay an election. A controller request completes once its
+//! records are on the disks of a majority and this broker has applied the image that contains them. A log failure stops the
+//! quorum, and [`QuorumHandle::failed`] returns the cause.
 //!
-//! Order of a start: format the directory if it is empty, read the latest snapshot, follow the leader or win the
-//! election, replay what is committed. A quorum of this node alone leads when the start returns; its first act is to write
-//! what a new cluster needs and to register its controller.
+//! Startup order: format the directory if it is empty, load the latest snapshot, follow the leader or win the election, replay
+//! the committed records. In a single-node quorum, the node is already the leader when the start returns. It first writes the
+//! bootstrap records of a new cluster and registers its controller.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -52,10 +52,10 @@ mod voters;
 pub(crate) mod wire;
 mod worker;
 
-/// Requests that may wait for the controller; more wait at their senders.
+/// Capacity of the quorum's command queue. Senders wait when it is full.
 const REQUESTS_MAX: usize = 1024;
 
-/// What is sent to the quorum's thread.
+/// A command for the quorum thread.
 enum Command {
     Submit { request: ControllerRequest, reply: oneshot::Sender<(ControllerReply, Offset)> },
     Ask { request: PeerRequest, answer: oneshot::Sender<PeerAnswer> },
@@ -64,7 +64,7 @@ enum Command {
     Stop { stopped: oneshot::Sender<()> },
 }
 
-/// The way to the quorum; clones are the same.
+/// Handle to the quorum thread. Clones refer to the same quorum.
 #[derive(Clone)]
 pub(crate) struct QuorumHandle(Arc<Shared>);
 
@@ -76,30 +76,30 @@ struct Shared {
     image: ArcSwap<MetadataImage>,
     leader: watch::Receiver<QuorumLeader>,
     failure: watch::Receiver<Option<String>>,
-    /// Somebody acts on new images.
+    /// True once a task applies new images.
     is_followed: AtomicBool,
-    /// Told to stop: its end is no failure.
+    /// True after a stop was requested. The exit of the thread is then not a failure.
     stopping: AtomicBool,
 }
 
-/// Who this process is in the cluster, as its directories say.
+/// The identity of this node, as recorded in its log directories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster_id: ByteString,
     pub(crate) node_id: NodeId,
-    /// The directories of its partitions.
+    /// The log directories for partitions.
     pub(crate) directories: Vec<Directory>,
 }
 
-/// Who leads the metadata quorum, as far as this node knows.
+/// This node's view of the metadata quorum leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct QuorumLeader {
-    /// `None` while nobody is known to lead.
+    /// `None` while no leader is known.
     pub(crate) id: Option<NodeId>,
     pub(crate) epoch: LeaderEpoch,
-    /// Where its controller listener is reached.
+    /// Host and port of the leader's controller listener.
     pub(crate) endpoint: Option<(ByteString, u16)>,
-    /// This process leads, and its controller decides.
+    /// True if this node is the leader and its controller is active.
     pub(crate) is_local: bool,
     /// The level of `kraft.version`.
     pub(crate) kraft_version: i16,
@@ -109,12 +109,12 @@ pub(crate) struct QuorumLeader {
 pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::Result<QuorumHandle> {
     let (commands, inbox) = mpsc::channel(REQUESTS_MAX);
     let (images, committed) = watch::channel(Arc::new(MetadataImage::default()));
-    let (leads, leader) = watch::channel(QuorumLeader::default());
+    let (leader_sender, leader) = watch::channel(QuorumLeader::default());
     let (fail, failure) = watch::channel(None);
     let (ready, started) = oneshot::channel();
-    let outlets = worker::Outlets { images, leader: leads, mailbox: commands.downgrade() };
+    let publishers = worker::Outlets { images, leader: leader_sender, mailbox: commands.downgrade() };
     let run = async move {
-        let worker = match open(config, disk, outlets) {
+        let worker = match open(config, disk, publishers) {
             Ok((worker, identity)) => {
                 ready.send(Ok(identity)).ok();
                 worker
@@ -127,7 +127,7 @@ pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::R
         }
     };
     task::run_apart("quorum", run).context("start the quorum's thread")?;
-    let identity = started.await.context("the quorum's thread ended")??;
+    let identity = started.await.context("the quorum thread exited during startup")??;
     let (applied, _) = watch::channel(Offset(0));
     let image = ArcSwap::default();
     let (is_followed, stopping) = (AtomicBool::new(false), AtomicBool::new(false));
@@ -136,11 +136,11 @@ pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::R
     Ok(QuorumHandle(Arc::new(shared)))
 }
 
-/// Opens the replica and takes its first step: a quorum of this node alone leads when this returns.
+/// Opens the replica and runs its first step. In a single-node quorum, the node is the leader when this returns.
 fn open(
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
-    outlets: worker::Outlets,
+    publishers: worker::Outlets,
 ) -> anyhow::Result<(worker::Worker, Identity)> {
     let dir = LogDir::open(&config, &disk, worker::now())?;
     let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
@@ -151,13 +151,13 @@ fn open(
     };
     let mut node = Node::open(config, disk, dir, (seed, worker::now()))?;
     node.step(worker::now(), Input::Start)?;
-    let mut worker = worker::Worker::new(node, outlets);
+    let mut worker = worker::Worker::new(node, publishers);
     worker.act();
     Ok((worker, identity))
 }
 
-/// Formats the directories of a process that does not run. `levels` are those of features that differ from a new cluster's,
-/// `credentials` the passwords of its first users.
+/// Formats the directories of a node that is not running. `levels` overrides the default feature levels of a new cluster, and
+/// `credentials` holds the passwords of its initial users.
 pub(crate) fn format(
     config: &Config,
     disk: &Arc<dyn Disk>,
@@ -171,69 +171,70 @@ pub(crate) fn format(
     format::begin_with(&**disk, &dir, (levels, credentials), now)
 }
 
-/// Whether the process exits if it cannot write this file. It keeps running without a new snapshot of its own.
+/// Returns true if the file may use the reserved disk space, because the process would exit if it could not write it. A failure
+/// to write a local snapshot is not fatal.
 pub(crate) fn may_use_reserve(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.parent().is_some_and(|parent| parent.ends_with(format::METADATA_FOLDER))
         && (!name.ends_with(".part") || name.ends_with(download::EXTENSION))
 }
 
-/// The newest snapshot of the metadata that is on the disk: what it covers, and its file.
+/// Returns the end offset and the file metadata of the latest metadata snapshot on disk.
 pub(crate) fn newest_snapshot(config: &Config) -> Option<(Offset, std::fs::Metadata)> {
     let (id, file) = snapshot::newest_in(&config.metadata_dir.join(format::METADATA_FOLDER))?;
     Some((id.offset, file))
 }
 
 impl QuorumHandle {
-    /// Who this process is.
+    /// Returns the identity of this node.
     pub(crate) fn identity(&self) -> &Identity {
         &self.0.identity
     }
 
-    /// Who leads the quorum, and every change of it.
+    /// Subscribes to the current quorum leader.
     pub(crate) fn leader(&self) -> watch::Receiver<QuorumLeader> {
         self.0.leader.clone()
     }
 
-    /// The newest image that this broker has acted on.
+    /// Returns the latest image that this broker has applied.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.0.image.load_full()
     }
 
-    /// The newest committed image, which this broker may not have acted on yet.
+    /// Returns the latest committed image, which this broker may not have applied yet.
     pub(crate) fn committed(&self) -> Arc<MetadataImage> {
         self.0.committed.borrow().clone()
     }
 
-    /// The newest committed image, once it is one that `test` accepts.
+    /// Waits until the latest committed image satisfies `test`, and returns it.
     pub(crate) async fn committed_where(&self, test: impl Fn(&MetadataImage) -> bool) -> Arc<MetadataImage> {
         let mut committed = self.0.committed.clone();
         let found = committed.wait_for(|image| test(image)).await.ok().map(|image| image.clone());
         match found {
             Some(image) => image,
-            // The quorum has ended, which others tell.
+            // The quorum has stopped. `failed` reports the cause.
             None => std::future::pending().await,
         }
     }
 
-    /// This broker has acted on everything below.
+    /// Returns the offset below which this broker has applied all metadata records.
     pub(crate) fn applied_end(&self) -> Offset {
         *self.0.applied.borrow()
     }
 
-    /// The same, and every change of it.
+    /// Subscribes to changes of `applied_end`.
     pub(crate) fn applied_ends(&self) -> watch::Receiver<Offset> {
         self.0.applied.subscribe()
     }
 
-    /// Resolves once this broker has acted on everything below `offset`.
+    /// Waits until this broker has applied all metadata records below `offset`.
     pub(crate) async fn applied(&self, offset: Offset) {
         // The sender lives as long as `self`.
         self.0.applied.subscribe().wait_for(|applied| *applied >= offset).await.ok();
     }
 
-    /// Gives every committed image to `apply`, which acts on it, and then shows it to handlers. Runs until the quorum
-    /// ends; must run exactly once, on a multi-threaded runtime: `apply` may block.
+    /// Calls `apply` for every committed image, then publishes the image to the request handlers. Runs until the quorum stops.
+    /// Must be called exactly once, on a multi-threaded runtime, because `apply` may block.
     pub(crate) fn follow(
         self,
         mut apply: impl FnMut(&MetadataDelta, &Arc<MetadataImage>) + Send,
@@ -254,52 +255,52 @@ impl QuorumHandle {
         }
     }
 
-    /// Asks the controller; resolves when the outcome is committed and this broker, if it serves already, has acted on the
-    /// image that holds it.
-    pub(crate) async fn submit<Q: Question<Controller>>(&self, question: Q) -> Result<Q::Answer, Refusal> {
-        let (reply, offset) = self.ask(question.into_request()).await;
+    /// Submits a request to the controller. Completes when the result is committed and, if this broker already applies images,
+    /// when it has applied the image that contains the result.
+    pub(crate) async fn submit<Q: Question<Controller>>(&self, request: Q) -> Result<Q::Answer, Refusal> {
+        let (reply, offset) = self.ask(request.into_request()).await;
         if self.0.is_followed.load(Ordering::Acquire) {
             self.applied(offset).await;
         }
         answer::<Q>(reply)
     }
 
-    /// Asks the controller on behalf of another process; resolves when the outcome is committed.
+    /// Submits a request to the controller on behalf of another node. Completes when the result is committed.
     pub(crate) async fn submit_for_peer<Q: Question<Controller>>(
         &self,
-        question: Q,
+        request: Q,
     ) -> Result<Q::Answer, Refusal> {
-        answer::<Q>(self.ask(question.into_request()).await.0)
+        answer::<Q>(self.ask(request.into_request()).await.0)
     }
 
-    /// The reply, and the end of what it depends on.
+    /// Returns the controller's response and the end offset of the records that it depends on.
     async fn ask(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         if self.0.commands.send(Command::Submit { request, reply }).await.is_err() {
             return (unavailable(), Offset::ZERO);
         }
-        answer.await.unwrap_or_else(|_| (unavailable(), Offset::ZERO))
+        response.await.unwrap_or_else(|_| (unavailable(), Offset::ZERO))
     }
 
-    /// Asks this node's replica of the quorum on behalf of another; `None` while the process ends.
+    /// Passes a Raft request from another node to the local replica. Returns `None` during shutdown.
     pub(crate) async fn ask_replica(&self, request: PeerRequest) -> Option<PeerAnswer> {
-        let (answer, answered) = oneshot::channel();
-        self.0.commands.send(Command::Ask { request, answer }).await.ok()?;
-        answered.await.ok()
+        let (response, receiver) = oneshot::channel();
+        self.0.commands.send(Command::Ask { request, answer: response }).await.ok()?;
+        receiver.await.ok()
     }
 
-    /// How far the replicas are; `None` where this node does not lead.
+    /// Returns the replication progress of all replicas, or `None` if this node is not the leader.
     pub(crate) async fn view(&self) -> Option<(QuorumView, VoterSet)> {
         let (view, viewed) = oneshot::channel();
         self.0.commands.send(Command::View { view }).await.ok()?;
         viewed.await.ok().flatten()
     }
 
-    /// Asks the controller on behalf of a client that waits no longer than `timeout_ms`; what was asked may happen all the
-    /// same, unless that is 0 or less.
+    /// Submits a client's request to the controller and waits at most `timeout_ms`. The request may still take effect after the
+    /// timeout. If `timeout_ms` is 0 or less, the request is not submitted.
     pub(crate) async fn submit_within<Q: Question<Controller>>(
         &self,
-        question: Q,
+        request: Q,
         timeout_ms: i32,
     ) -> Result<Q::Answer, Refusal> {
         let timed_out = || Err(Refusal::from(ErrorCode::RequestTimedOut));
@@ -307,10 +308,10 @@ impl QuorumHandle {
             return timed_out();
         };
         let timeout = Duration::from_millis(timeout_ms);
-        tokio::time::timeout(timeout, self.submit(question)).await.unwrap_or_else(|_| timed_out())
+        tokio::time::timeout(timeout, self.submit(request)).await.unwrap_or_else(|_| timed_out())
     }
 
-    /// Resolves with the reason when the quorum fails; never if it does not.
+    /// Waits until the quorum fails and returns the cause. Otherwise never completes.
     pub(crate) async fn failed(&self) -> anyhow::Error {
         let mut failure = self.0.failure.clone();
         match failure.wait_for(Option::is_some).await {
@@ -320,7 +321,7 @@ impl QuorumHandle {
         }
     }
 
-    /// Ends the quorum after what it was already asked, and closes its log.
+    /// Stops the quorum after the queued commands are handled, and closes its log.
     pub(crate) async fn stop(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);
         let (stopped, done) = oneshot::channel();
@@ -332,12 +333,12 @@ impl QuorumHandle {
 
 fn answer<Q: Question<Controller>>(reply: ControllerReply) -> Result<Q::Answer, Refusal> {
     match reply {
-        ControllerReply::Refused(refusal) => Err(refusal),
+        ControllerReply::Refused(rejection) => Err(rejection),
         reply => Q::answer(reply).ok_or(Refusal::from(ErrorCode::UnknownServerError)),
     }
 }
 
-/// No controller is there to ask.
+/// Returns the response for requests that cannot reach the controller.
 fn unavailable() -> ControllerReply {
     ControllerReply::Refused(Refusal::from(ErrorCode::NotController))
 }

@@ -1,5 +1,5 @@
-//! What is known of a request beside its body, and what becomes of it. Everything that handles, forwards or asks knows this file;
-//! it knows none of them.
+//! Request context and handler result types. The modules that handle, forward or send requests depend on this module; it depends
+//! on none of them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -26,20 +26,20 @@ pub(crate) mod session;
 pub(crate) use meter::Meter;
 pub(crate) use pipeline::{Turn, Turns};
 
-/// Where a connection came from.
+/// The peer, listener and state of the connection on which a request arrived.
 #[derive(Clone)]
 pub(crate) struct Origin {
     pub(crate) peer: SocketAddr,
     pub(crate) listener: Arc<Listener>,
-    /// Who speaks.
+    /// The client's authentication state.
     pub(crate) session: Session,
-    /// Whose heartbeats come from here.
+    /// The broker whose heartbeats arrive on this connection.
     pub(crate) heard: Heard,
     pub(crate) meter: Meter,
 }
 
 impl Origin {
-    /// Of a client that has shown nothing yet.
+    /// Creates the origin of an unauthenticated client.
     pub(crate) fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
         Self {
             peer,
@@ -50,8 +50,8 @@ impl Origin {
         }
     }
 
-    /// Of what this process asks of itself, as if it came by the listener of its controller, or by one of its broker's. A
-    /// process without that role never asks it.
+    /// Creates the origin of requests that this process sends to itself. They appear to arrive on its controller listener or on a
+    /// broker listener. A process never sends such requests to a role that it does not have.
     fn local(config: &Config, is_controller: bool) -> Self {
         let role = config.listeners.iter().find(|listener| listener.is_controller == is_controller);
         let listener = Arc::new(role.or(config.listeners.first()).expect("a process has a listener").clone());
@@ -60,26 +60,26 @@ impl Origin {
     }
 }
 
-/// What a handler knows of the request beside its body.
+/// Everything that a handler needs besides the request body.
 #[derive(Clone)]
 pub(crate) struct RequestContext {
     pub(crate) version: i16,
     pub(crate) client_id: ByteString,
     pub(crate) peer: SocketAddr,
     pub(crate) principal: Arc<Principal>,
-    /// What the connection has shown of its client.
+    /// The authentication state of the connection.
     pub(crate) session: Session,
     pub(crate) listener: Arc<Listener>,
-    /// Whose heartbeats come from where this comes from.
+    /// The broker whose heartbeats arrive on this request's connection.
     pub(crate) heard: Heard,
-    /// What its connection costs.
+    /// Tracks the resource usage of the connection for quotas.
     pub(crate) meter: Meter,
-    /// Whether the requests before it, on its connection, are answered.
+    /// Lets the handler wait until the earlier requests of its connection have completed.
     pub(crate) turn: Turn,
 }
 
 impl RequestContext {
-    pub(crate) fn new(origin: &Origin, (version, client_id): (i16, ByteString), turn: Turn) -> Self {
+    pub(crate) fn new(origin: &Origin, (version, client_id): (i16, ByteString), position: Turn) -> Self {
         Self {
             version,
             client_id,
@@ -89,16 +89,16 @@ impl RequestContext {
             listener: origin.listener.clone(),
             heard: origin.heard.clone(),
             meter: origin.meter.clone(),
-            turn,
+            turn: position,
         }
     }
 
-    /// The client's address, as Java prints an address without a name.
+    /// Returns the client's address in Java's format for an address without a host name.
     pub(crate) fn client_host(&self) -> ByteString {
         format!("/{}", self.peer.ip().to_canonical()).into()
     }
 
-    /// Who pays for a change of the cluster. Above its quota it is refused from `strict_version` on.
+    /// Returns the client to charge for a controller mutation. From `strict_version`, a request above the quota is rejected.
     pub(crate) fn payer(&self, strict_version: i16) -> Client {
         let (user, client_id) = (self.principal.name.clone(), self.client_id.clone());
         Client { user, client_id, is_strict: self.version >= strict_version }
@@ -106,31 +106,31 @@ impl RequestContext {
 }
 
 impl RequestContext {
-    /// Whether the client may ask about delegation tokens: it has shown who it is, and by something else than a token. What
-    /// another broker forwards it has looked at.
+    /// Returns true if the client may send delegation token requests: it is authenticated, and not with a token. For a forwarded
+    /// request, the forwarding broker has already checked the authentication.
     pub(crate) fn may_have_tokens(&self) -> bool {
-        let is_known = match self.listener.protocol {
+        let is_authenticated = match self.listener.protocol {
             SecurityProtocol::Plaintext => false,
             SecurityProtocol::Ssl => *self.principal != *Principal::anonymous(),
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
         };
-        !self.principal.by_token && (is_known || !self.session.is_of_client())
+        !self.principal.by_token && (is_authenticated || !self.session.is_of_client())
     }
 }
 
-/// A registration of a broker.
+/// Identifies one registration of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Registered {
     pub(crate) broker: NodeId,
     pub(crate) epoch: i64,
 }
 
-/// Whose heartbeats come on a connection; clones share it.
+/// The broker whose heartbeats arrive on a connection. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Heard(Arc<Mutex<Option<Registered>>>);
 
 impl Heard {
-    /// A heartbeat came.
+    /// Records a heartbeat from this broker registration.
     pub(crate) fn of(&self, registered: Registered) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(registered);
     }
@@ -140,7 +140,7 @@ impl Heard {
     }
 }
 
-/// The connection is beyond repair; the reason is its log line, `None` for an ordinary end.
+/// Signals that the connection must be closed. Holds the reason to log, or `None` for a normal close.
 #[derive(Debug)]
 pub(crate) struct Close(Option<String>);
 
@@ -158,12 +158,12 @@ impl Close {
     }
 }
 
-/// What a handler makes of its request. A plain response converts into `Send`.
+/// The result of a handler. A plain response converts into `Send`.
 pub(crate) enum Answer<R> {
     Send(R),
-    /// The request asks for no answer.
+    /// The request needs no response.
     Silent,
-    /// The connection must end, with this log line.
+    /// The connection must be closed with this reason.
     Close(String),
 }
 
@@ -173,19 +173,19 @@ impl<R> From<R> for Answer<R> {
     }
 }
 
-/// The answer to come: `None` where the request asks for no answer (produce with `acks=0`).
+/// A future for the encoded response. It returns `None` if the request needs no response (Produce with `acks=0`).
 pub(crate) type Response = BoxFuture<'static, Result<Option<Encoder>, Close>>;
 
-/// What handles the requests of this process, those of its own parts as well as those that come by wire.
+/// Handles all requests to this process, both from the network and from its own components.
 pub(crate) trait Handler: Send + Sync {
-    /// The newest version of an API that is served.
+    /// Returns the highest supported version of an API.
     fn newest(&self, key: i16) -> i16;
 
-    /// Starts the handler of `frame`. The future does its ordered part in its first poll.
+    /// Starts the handler for `frame`. Work that must happen in request order runs in the first poll of the returned future.
     fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<Response, Close>;
 }
 
-/// The way from a part of this process to its own handlers.
+/// Sends requests from a component of this process directly to its own handlers.
 #[derive(Clone)]
 pub(crate) struct Own {
     handler: Weak<dyn Handler>,
@@ -201,7 +201,7 @@ impl Own {
         Self { handler, origin: Origin::local(config, true) }
     }
 
-    /// Asks the handler that serves the wire.
+    /// Sends a request to the same handler that serves network requests, and returns the response.
     pub(crate) async fn ask<R: Request>(
         &self,
         client_id: ByteString,
@@ -219,8 +219,8 @@ impl Own {
         let frame = frames::parse_request(bytes.slice(size_of::<i32>()..)).map_err(ClientError::Decode)?;
         let closed = |close: Close| ended(close.reason().as_deref().unwrap_or("no reason"));
         let response = handler.start(&self.origin, frame).map_err(closed)?.await.map_err(closed)?;
-        let response = response.ok_or_else(|| ended("the request has no answer"))?;
-        let bytes = response.into_bytes().map_err(|_| ended("the answer cannot be read"))?;
+        let response = response.ok_or_else(|| ended("the request has no response"))?;
+        let bytes = response.into_bytes().map_err(|_| ended("the response cannot be read"))?;
         frames::decode_response::<R>(bytes.slice(size_of::<i32>()..), version).map_err(ClientError::Decode)
     }
 }

@@ -1,11 +1,11 @@
-//! How the listeners of this process are secured, and the ways to other nodes.
+//! TLS and SASL settings for this process's listeners and for its connections to other nodes.
 //!
-//! Keys and certificates are read at the start; [`Security::follow`] reads them again when a key of the configuration or
-//! one of the files changes. Connections that stand keep what they have; new ones follow. What cannot be used leaves the
-//! former in place, and the metrics show it.
+//! Keys and certificates are read at startup. [`Security::watch_for_changes`] reloads them when a config or one of the files
+//! changes. Only new connections use the reloaded values. If the new values are invalid, the previous ones stay in use and the
+//! metrics report it.
 //!
-//! A node dials others at a listener by what that listener is configured with here, so brokers without a controller need
-//! the keys of the controllers' listener too.
+//! A node connects to a listener of another node with its own configuration for that listener name. Broker-only processes
+//! therefore also need the configuration of the controller listener.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,20 +37,20 @@ use listener::ListenerTls;
 pub(crate) use sasl_config::Logins;
 pub(crate) use sasl_server::{Accounts, Exchange, Failed, Step};
 
-/// Time between two looks at the files. Kubernetes replaces those of a Secret without a word.
+/// Interval at which the files are checked. Kubernetes replaces the files of a Secret without notifying the process.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A listener to secure, of this process or of others.
+/// A listener whose security settings must be loaded. It can belong to this process or to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct Wanted {
     pub(crate) name: String,
     pub(crate) protocol: SecurityProtocol,
-    /// Whether this process accepts there.
+    /// True if this process accepts connections on the listener.
     pub(crate) is_served: bool,
-    /// Whether this process dials others there.
+    /// True if this process connects to the listener on other nodes.
     pub(crate) is_dialled: bool,
     pub(crate) is_of_controllers: bool,
-    /// Whether clients may speak plain text where the listener has TLS, and TLS where it has none.
+    /// True if the listener accepts both plaintext and TLS, regardless of its protocol.
     pub(crate) takes_both: bool,
 }
 
@@ -60,7 +60,7 @@ impl Wanted {
     }
 }
 
-/// What secures one listener.
+/// The TLS and SASL settings of one listener.
 #[derive(Debug)]
 struct Secured {
     wanted: Wanted,
@@ -68,27 +68,27 @@ struct Secured {
     logins: Option<ArcSwap<Logins>>,
 }
 
-/// What secures each listener; clones share it.
+/// The security settings of all listeners. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Security(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     listeners: BTreeMap<String, Secured>,
-    /// Those of the file that Java's `java.security.auth.login.config` names.
+    /// The sections of the JAAS file that Java's `java.security.auth.login.config` refers to.
     sections: Sections,
-    /// Absent where there are no delegation tokens.
+    /// `None` if delegation tokens are disabled.
     tokens: Option<TokenSecrets>,
 }
 
-/// What the metrics show of a listener's certificates.
+/// A listener's certificates, for the metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shown<'a> {
     pub(crate) listener: &'a str,
     pub(crate) certificate: Known,
-    /// Those that are trusted; none where the system's are.
+    /// The trusted certificates. Empty if the system's trust store is used.
     pub(crate) trusted: Vec<Known>,
-    /// The files have changed and cannot be used.
+    /// True if the files have changed but cannot be loaded.
     pub(crate) is_stale: bool,
 }
 
@@ -107,18 +107,18 @@ impl Known {
 }
 
 impl Security {
-    /// Reads keys, certificates and logins of every listener that is not open.
+    /// Loads the keys, certificates and SASL settings of every listener that uses TLS or SASL.
     pub(crate) fn load(
         properties: &Properties,
-        wanted: Vec<Wanted>,
+        specs: Vec<Wanted>,
         sections: Sections,
     ) -> anyhow::Result<Self> {
         let mut listeners = BTreeMap::new();
-        let is_open = |wanted: &Wanted| wanted.protocol == SecurityProtocol::Plaintext && !wanted.has_tls();
-        for wanted in wanted.into_iter().filter(|wanted| !is_open(wanted)) {
-            let name = wanted.name.clone();
-            let secured = Secured::load(properties, wanted, &sections);
-            listeners.insert(name.clone(), secured.with_context(|| format!("listener {name}"))?);
+        let is_open = |specs: &Wanted| specs.protocol == SecurityProtocol::Plaintext && !specs.has_tls();
+        for specs in specs.into_iter().filter(|specs| !is_open(specs)) {
+            let name = specs.name.clone();
+            let settings = Secured::load(properties, specs, &sections);
+            listeners.insert(name.clone(), settings.with_context(|| format!("listener {name}"))?);
         }
         let key = properties.text(&security::DELEGATION_TOKEN_SECRET_KEY).filter(|key| !key.is_empty());
         Ok(Self(Arc::new(Inner { listeners, sections, tokens: key.map(TokenSecrets::new) })))
@@ -128,67 +128,67 @@ impl Security {
         self.0.listeners.get(listener)?.tls.as_ref()
     }
 
-    /// Signs delegation tokens; `None` where the configuration has no key for them.
+    /// Returns the signer for delegation tokens, or `None` if no secret key is configured.
     pub(crate) fn tokens(&self) -> Option<&TokenSecrets> {
         self.0.tokens.as_ref()
     }
 
-    /// Whether clients have something to show at `listener`.
+    /// Returns true if `listener` uses TLS or SASL.
     pub(crate) fn is_guarded(&self, listener: &str) -> bool {
         self.0.listeners.contains_key(listener)
     }
 
-    /// Whether clients must show a certificate at `listener`.
+    /// Returns true if `listener` requires a client certificate.
     pub(crate) fn needs_certificate(&self, listener: &str) -> bool {
         self.tls(listener).is_some_and(ListenerTls::needs_certificate)
     }
 
-    /// TLS toward `listener` for connections that act for a user, with the certificates of this moment.
+    /// Returns the current TLS settings for connections to `listener` that are made on behalf of a user.
     pub(crate) fn for_users(&self, listener: &str) -> Result<Option<Tls>, SecurityError> {
         self.dialled(listener).map(ListenerTls::for_users).transpose()
     }
 
-    /// By what clients log in at `listener`; `None` where nobody asks them to.
+    /// Returns the SASL settings of `listener`, or `None` if it does not use SASL.
     pub(crate) fn logins(&self, listener: &str) -> Option<Arc<Logins>> {
         self.0.listeners.get(listener)?.logins.as_ref().map(ArcSwap::load_full)
     }
 
-    /// What a connection to `listener` is accepted with; `None` for plain text.
+    /// Returns the TLS server configuration of `listener`, or `None` for plaintext.
     pub(crate) fn acceptor(&self, listener: &str) -> Option<Arc<ServerConfig>> {
         self.tls(listener)?.acceptor()
     }
 
-    /// Whether `listener` serves clients in plain text beside those that speak TLS.
+    /// Returns true if `listener` accepts plaintext in addition to TLS.
     pub(crate) fn takes_plain_text(&self, listener: &str) -> bool {
-        self.0.listeners.get(listener).is_some_and(|secured| secured.wanted.takes_both)
+        self.0.listeners.get(listener).is_some_and(|settings| settings.wanted.takes_both)
     }
 
-    /// TLS toward `listener`, where nodes speak it.
+    /// Returns the TLS settings for connections to `listener`, if its protocol uses TLS.
     fn dialled(&self, listener: &str) -> Option<&ListenerTls> {
-        let secured = self.0.listeners.get(listener)?;
-        secured.tls.as_ref().filter(|_| secured.wanted.protocol.has_tls())
+        let settings = self.0.listeners.get(listener)?;
+        settings.tls.as_ref().filter(|_| settings.wanted.protocol.has_tls())
     }
 
-    /// How other nodes are dialled at `listener`.
+    /// Returns the client settings for connections to `listener` on other nodes.
     pub(crate) fn to(&self, listener: &str) -> milena_client::Security {
-        let login = self.logins(listener).and_then(|logins| logins.to_others());
+        let login = self.logins(listener).and_then(|sasl| sasl.to_others());
         milena_client::Security { tls: self.dialled(listener).and_then(ListenerTls::to_others), login }
     }
 
-    /// How this process dials itself at `listener`, by whatever address.
+    /// Returns the client settings for connections to this process's own `listener`, valid for any of its addresses.
     pub(crate) fn to_itself(&self, listener: &str) -> milena_client::Security {
-        let login = self.logins(listener).and_then(|logins| logins.to_others());
+        let login = self.logins(listener).and_then(|sasl| sasl.to_others());
         milena_client::Security { tls: self.dialled(listener).and_then(ListenerTls::to_itself), login }
     }
 
-    /// The user whom a certificate names at `listener`, and when it expires; `None` where none is asked for.
+    /// Maps a client certificate to a principal and its expiry time. Returns `None` if there is no certificate.
     pub(crate) fn user(
         &self,
         listener: &str,
         certificate: Option<&CertificateDer<'_>>,
     ) -> Result<Option<(Principal, Option<Instant>)>, String> {
-        let shown = certificate.and_then(|der| Some((self.tls(listener)?, der)));
-        let Some((listener, der)) = shown else { return Ok(None) };
+        let presented = certificate.and_then(|der| Some((self.tls(listener)?, der)));
+        let Some((listener, der)) = presented else { return Ok(None) };
         let certificate = Certificate::parse(der).ok_or("the certificate of the client cannot be read")?;
         let subject = &certificate.subject;
         let name = listener
@@ -199,40 +199,40 @@ impl Security {
         Ok(Some((Principal::user(name), Instant::now().checked_add(end.saturating_sub(now)))))
     }
 
-    /// The certificates that this process shows.
+    /// Returns the certificates that this process presents.
     pub(crate) fn shown(&self) -> impl Iterator<Item = Shown<'_>> {
         self.0.listeners.values().filter_map(|listener| listener.tls.as_ref()?.shown())
     }
 
-    /// Takes over what changes, until the process ends.
+    /// Reloads the settings whenever the configuration or the files change. Runs until the process exits.
     pub(crate) async fn follow(self, mut properties: watch::Receiver<Arc<Properties>>) {
         if self.0.listeners.is_empty() {
             return;
         }
         loop {
-            for logins in self.0.listeners.values().filter_map(|listener| listener.logins.as_ref()) {
-                logins.load().tend();
+            for sasl in self.0.listeners.values().filter_map(|listener| listener.logins.as_ref()) {
+                sasl.load().tend();
             }
             // The sender lives as long as the process.
             let is_changed = tokio::time::timeout(LOOK_INTERVAL, properties.changed()).await.is_ok();
             let (security, properties) = (self.clone(), properties.borrow_and_update().clone());
-            let look = move || security.look(&properties, is_changed);
-            task::spawn_blocking(look).await.ok();
+            let reload = move || security.look(&properties, is_changed);
+            task::spawn_blocking(reload).await.ok();
         }
     }
 
     fn look(&self, properties: &Properties, is_changed: bool) {
-        for secured in self.0.listeners.values() {
-            if let Some(tls) = &secured.tls {
+        for settings in self.0.listeners.values() {
+            if let Some(tls) = &settings.tls {
                 tls.look(properties, is_changed);
             }
-            let Some(logins) = secured.logins.as_ref().filter(|_| is_changed) else { continue };
-            let former = logins.load();
-            match Logins::read(properties, &secured.wanted, &self.0.sections, Some(&former)) {
-                Ok(next) => logins.store(Arc::new(next)),
+            let Some(sasl) = settings.logins.as_ref().filter(|_| is_changed) else { continue };
+            let previous = sasl.load();
+            match Logins::read(properties, &settings.wanted, &self.0.sections, Some(&previous)) {
+                Ok(next) => sasl.store(Arc::new(next)),
                 Err(error) => {
-                    let (listener, error) = (&secured.wanted.name, format!("{error:#}"));
-                    tracing::error!(listener, error, "keeping the former logins");
+                    let (listener, error) = (&settings.wanted.name, format!("{error:#}"));
+                    tracing::error!(listener, error, "cannot reload SASL settings; keeping the previous ones");
                 }
             }
         }
@@ -240,10 +240,10 @@ impl Security {
 }
 
 impl Secured {
-    fn load(properties: &Properties, wanted: Wanted, sections: &Sections) -> anyhow::Result<Self> {
-        let (has_tls, has_login) = (wanted.has_tls(), wanted.protocol.has_login());
-        let tls = has_tls.then(|| ListenerTls::load(properties, wanted.clone())).transpose()?;
-        let logins = has_login.then(|| Logins::read(properties, &wanted, sections, None)).transpose()?;
-        Ok(Self { wanted, tls, logins: logins.map(ArcSwap::from_pointee) })
+    fn load(properties: &Properties, spec: Wanted, sections: &Sections) -> anyhow::Result<Self> {
+        let (has_tls, has_login) = (spec.has_tls(), spec.protocol.has_login());
+        let tls = has_tls.then(|| ListenerTls::load(properties, spec.clone())).transpose()?;
+        let sasl = has_login.then(|| Logins::read(properties, &spec, sections, None)).transpose()?;
+        Ok(Self { wanted: spec, tls, logins: sasl.map(ArcSwap::from_pointee) })
     }
 }

@@ -1,7 +1,8 @@
-//! Share groups at the leaders of partitions: the sessions of members, and a share partition for each partition that they read.
+//! The partition leader's side of share groups: the share sessions of members, and a share partition for each partition that a
+//! group reads.
 //!
-//! A share partition is read from its coordinator with the first fetch. It ends with the leadership, or with the last session of
-//! its group, so that the next member finds the start that an administrator may have set in between.
+//! The first fetch loads a share partition from its coordinator. It is unloaded when the leadership ends or the group's last
+//! session closes, so that the next member sees any start offset that an administrator has set in between.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,13 +30,13 @@ pub(crate) use fetch::{Delivery, Fetch};
 use leader::Led;
 pub(crate) use persister::Persister;
 
-/// Share partitions of one broker.
+/// Maximum number of share partitions on one broker.
 const LED_MAX: usize = 100_000;
 
-/// A client's address, and the port that it has connected to.
+/// A client's address and the listener port that it connected to.
 type ConnectionId = (SocketAddr, u16);
 
-/// See the file.
+/// The share sessions and share partitions of this broker.
 pub(crate) struct Shares {
     config: Arc<Config>,
     quorum: QuorumHandle,
@@ -52,7 +53,7 @@ struct Table {
 
 impl Shares {
     pub(crate) fn new(
-        own: Own,
+        local: Own,
         quorum: QuorumHandle,
         partitions: Partitions,
         config: Arc<Config>,
@@ -60,7 +61,7 @@ impl Shares {
         let max =
             usize::try_from(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or_default();
         Arc::new(Self {
-            persister: Persister::new(own, quorum.clone(), &config),
+            persister: Persister::new(local, quorum.clone(), &config),
             table: Mutex::new(Table { sessions: Sessions::new(max), led: BTreeMap::new() }),
             stopped: CancellationToken::new(),
             config,
@@ -69,13 +70,13 @@ impl Shares {
         })
     }
 
-    /// The values in effect for a group.
+    /// Returns the effective settings of a group.
     pub(crate) fn settings(&self, group: &bytestring::ByteString) -> ShareSettings {
         let image = self.quorum.image();
         ShareSettings::from(&GroupConfig::new(&image, self.config.node_id, &self.config.properties, group))
     }
 
-    /// Takes the session epoch of a request.
+    /// Validates the session epoch of a request and advances the session.
     pub(crate) fn advance(
         &self,
         context: &RequestContext,
@@ -85,7 +86,7 @@ impl Shares {
         self.table().sessions.advance(session, epoch, (context.peer, context.listener.port))
     }
 
-    /// Changes the partitions of a session, and returns them in the order in which they are read.
+    /// Updates the partitions of a session, and returns them in fetch order.
     pub(crate) fn partitions(
         &self,
         session: &SessionKey,
@@ -95,24 +96,24 @@ impl Shares {
         self.table().sessions.partitions(session, added, forgotten)
     }
 
-    /// Ends a session and releases the records of its member.
+    /// Closes a session and releases the records that its member has acquired.
     pub(crate) fn close(&self, session: &SessionKey) {
         let mut table = self.table();
         table.sessions.close(session);
         let first = ShareKey { group: session.group.clone(), partition: (TopicId::ZERO, PartitionIndex(0)) };
-        let of_group = table.led.range(first..).take_while(|(key, _)| key.group == session.group);
-        let of_group: Vec<_> = of_group.map(|(_, led)| led.clone()).collect();
+        let group_partitions = table.led.range(first..).take_while(|(key, _)| key.group == session.group);
+        let group_partitions: Vec<_> = group_partitions.map(|(_, share_partition)| share_partition.clone()).collect();
         drop(table);
-        of_group.iter().for_each(|led| led.release(&session.member));
+        group_partitions.iter().for_each(|share_partition| share_partition.release(&session.member));
     }
 
-    /// Ends the sessions of a connection that is gone.
+    /// Closes the sessions of a closed connection.
     pub(crate) fn disconnected(&self, peer: SocketAddr, listener: &Listener) {
         let sessions = self.table().sessions.of_connection(&(peer, listener.port));
         sessions.iter().for_each(|session| self.close(session));
     }
 
-    /// Takes acknowledgements at once. The future resolves when they are stored.
+    /// Applies acknowledgements immediately. The returned future completes when they are persisted.
     pub(crate) fn acknowledge(
         &self,
         session: &SessionKey,
@@ -121,22 +122,22 @@ impl Shares {
         may_renew: bool,
     ) -> Result<impl Future<Output = Result<(), ErrorCode>> + use<>, ErrorCode> {
         self.log(partition)?;
-        let led = self.table().led.get(&ShareKey { group: session.group.clone(), partition }).cloned();
-        let led = led.ok_or(ErrorCode::InvalidRecordState)?;
-        let taken = led.change(|state, now| {
+        let share_partition = self.table().led.get(&ShareKey { group: session.group.clone(), partition }).cloned();
+        let share_partition = share_partition.ok_or(ErrorCode::InvalidRecordState)?;
+        let result = share_partition.change(|state, now| {
             state.acknowledge(now, &session.member, batches, may_renew).map(|()| state.changes())
         });
-        let changes = taken.unwrap_or(Err(ErrorCode::InvalidRecordState))?;
-        Ok(async move { led.stored(changes).await })
+        let changes = result.unwrap_or(Err(ErrorCode::InvalidRecordState))?;
+        Ok(async move { share_partition.stored(changes).await })
     }
 
-    /// The numbers of every share partition that is led here.
+    /// Returns the record counts of every share partition that this broker leads.
     pub(crate) fn tallies(&self) -> Vec<(ShareKey, Tally)> {
         let all: Vec<_> = self.table().led.values().cloned().collect();
-        all.iter().filter_map(|led| Some((led.key.clone(), led.change(|state, _| state.tally())?))).collect()
+        all.iter().filter_map(|share_partition| Some((share_partition.key.clone(), share_partition.change(|state, _| state.tally())?))).collect()
     }
 
-    /// Ends every share partition.
+    /// Stops every share partition.
     pub(crate) fn stop(&self) {
         self.stopped.cancel();
     }
@@ -146,20 +147,20 @@ impl Shares {
         log.check_reader(LeaderEpoch::NONE, true).map(|()| log)
     }
 
-    /// The share partition, which begins to load if it is new.
+    /// Returns the share partition. If it does not exist yet, creates it and starts loading its state.
     fn led(self: &Arc<Self>, key: ShareKey) -> Result<Arc<Led>, ErrorCode> {
         let log = self.log(key.partition)?;
         let mut table = self.table();
-        if let Some(led) = table.led.get(&key) {
-            return Ok(led.clone());
+        if let Some(share_partition) = table.led.get(&key) {
+            return Ok(share_partition.clone());
         }
         if table.led.len() >= LED_MAX {
             return Err(ErrorCode::UnknownServerError);
         }
-        let led = Arc::new(Led::new(key.clone(), log));
-        table.led.insert(key, led.clone());
-        task::keep("share partition", led.clone().run(self.clone()));
-        Ok(led)
+        let share_partition = Arc::new(Led::new(key.clone(), log));
+        table.led.insert(key, share_partition.clone());
+        task::keep("share partition", share_partition.clone().run(self.clone()));
+        Ok(share_partition)
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {

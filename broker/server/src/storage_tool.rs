@@ -1,5 +1,6 @@
-//! What `kafka-storage` does with log directories before a broker's first start. The broker formats empty directories by
-//! itself: these commands are for scripts that Apache Kafka needs them in, and for directory ids that others must know.
+//! The `kafka-storage` commands, which prepare log directories before a broker's first start. The broker formats empty
+//! directories automatically. These commands exist for scripts written for Apache Kafka, and for setups in which other nodes must
+//! know the directory ids.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,28 +14,28 @@ use milena_storage::{Disk, FsDisk, LogDirLock, MetaProperties};
 use crate::config::{Config, InitialController};
 use crate::quorum;
 
-/// What `format` is asked for.
+/// The arguments of `format`.
 #[derive(Debug, Clone, Default)]
 pub struct FormatRequest {
-    /// The file with the broker's configuration.
+    /// The broker's configuration file.
     pub properties: PathBuf,
     /// The cluster that the directories belong to.
     pub cluster_id: String,
-    /// Leave directories alone that are formatted.
+    /// Skip directories that are already formatted.
     pub ignore_formatted: bool,
-    /// This node forms the quorum, alone.
+    /// This node is the only initial voter of the quorum.
     pub standalone: bool,
-    /// This node joins a quorum that others form.
+    /// This node joins a quorum that other nodes create.
     pub joins: bool,
-    /// The nodes that form the quorum: `id@host:port:directory`, separated by commas.
+    /// The initial voters of the quorum: a comma-separated list of `id@host:port:directory`.
     pub initial_controllers: Option<String>,
-    /// Feature levels that differ from those of a new cluster.
+    /// Feature levels that override the defaults of a new cluster.
     pub features: Vec<(String, i16)>,
-    /// Passwords of the first users.
+    /// SCRAM credentials of the initial users.
     pub credentials: Vec<UserScramCredentialRecord>,
 }
 
-/// Formats the log directories of a configuration; yields what there is to say.
+/// Formats the log directories of a configuration. Returns the lines to print.
 pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
     let mut overrides = vec![format!("cluster.id={}", request.cluster_id)];
     overrides.extend(request.initial_controllers.iter().map(|it| format!("initial.controllers={it}")));
@@ -76,35 +77,35 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
     Ok(new.iter().map(line).collect())
 }
 
-/// Settles who forms the quorum, where the configuration leaves that open.
+/// Validates the quorum options and sets the initial controllers if the configuration has no static voters.
 fn name_controllers(request: &FormatRequest, config: &mut Config) -> anyhow::Result<()> {
-    let is_named = request.standalone || request.initial_controllers.is_some();
+    let has_initial_controllers = request.standalone || request.initial_controllers.is_some();
     if config.voters.is_static() {
         ensure!(
-            !is_named,
+            !has_initial_controllers,
             "You cannot specify controller.quorum.voters and format the node with --initial-controllers or --standalone. If \
              you want to use dynamic quorum, please remove controller.quorum.voters and specify \
              controller.quorum.bootstrap.servers instead."
         );
         return Ok(());
     }
-    let Some(own) = config.controller_listener() else {
+    let Some(local) = config.controller_listener() else {
         ensure!(!request.standalone, "You can only use --standalone on a controller.");
         return Ok(());
     };
     ensure!(
-        is_named || request.joins,
+        has_initial_controllers || request.joins,
         "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
          --standalone, --initial-controllers, or --no-initial-controllers."
     );
     if request.standalone {
-        let (host, port) = (own.advertised_host.as_str().into(), own.advertised_port);
+        let (host, port) = (local.advertised_host.as_str().into(), local.advertised_port);
         let directory = Some(quorum::random_directory_id());
         config.initial_controllers = vec![InitialController { id: config.node_id, host, port, directory }];
     }
     ensure!(
         !request.joins || !quorum::is_alone(config),
-        "--no-initial-controllers needs others to join: name them in controller.quorum.bootstrap.servers"
+        "--no-initial-controllers requires an existing quorum: list its controllers in controller.quorum.bootstrap.servers"
     );
     Ok(())
 }
@@ -117,7 +118,7 @@ fn directories(config: &Config) -> Vec<PathBuf> {
     directories
 }
 
-/// Says whose the log directories of a configuration are, and whether they are in order.
+/// Describes the log directories of a configuration. Returns the lines to print, and true if no problem was found.
 pub fn info(properties: &Path) -> anyhow::Result<(Vec<String>, bool)> {
     let config = Config::load(Some(properties), &[], std::iter::empty())?;
     let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None::<MetaProperties>);
@@ -153,7 +154,7 @@ pub fn info(properties: &Path) -> anyhow::Result<(Vec<String>, bool)> {
     Ok((lines, problems.is_empty()))
 }
 
-/// A title, the entries and an empty line; nothing without entries.
+/// Returns a title, the entries and an empty line. Returns no lines if there are no entries.
 fn section(one: &str, several: &str, entries: &[String]) -> Vec<String> {
     if entries.is_empty() {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! What transactions need beyond their coordinator: markers in every partition, time-outs, and the agreement of the coordinator
-//! before a leader takes the first batch of a transaction.
+//! Transaction support outside the coordinator: writing markers to every partition, aborting after a timeout, and verifying a
+//! transaction with its coordinator before a leader appends its first batch.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,52 +20,53 @@ mod verification;
 
 pub(crate) use verification::{Asked, verify};
 
-/// The finalized level of `transaction.version`.
+/// Returns the finalized level of `transaction.version`.
 pub(crate) fn level(image: &MetadataImage) -> i16 {
     image.features().get(TRANSACTION_VERSION).copied().unwrap_or_default()
 }
 
-/// Asks the coordinator of `id`, which must be here.
+/// Sends a request to the coordinator of `id`, which must run on this broker.
 pub(crate) async fn ask<Q: Question<Transactions>>(
     broker: &Broker,
     id: &str,
-    question: Q,
+    request: Q,
 ) -> Result<Q::Answer, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    broker.transactions.call(id, question).await
+    broker.transactions.call(id, request).await
 }
 
-/// Asks for the producer of an id, and again with a fresh one where the epochs have run out.
+/// Sends a request that returns the producer of a transactional id. If the producer's epochs are exhausted, repeats it with a new
+/// producer id.
 pub(crate) async fn producer<Q: Question<Transactions, Answer = Result<Option<Producer>, ErrorCode>>>(
     broker: &Broker,
     id: &str,
-    question: impl Fn(Option<ProducerId>) -> Q,
+    make_request: impl Fn(Option<ProducerId>) -> Q,
 ) -> Result<Producer, ErrorCode> {
-    if let Some(producer) = ask(broker, id, question(None)).await.flatten()? {
+    if let Some(producer) = ask(broker, id, make_request(None)).await.flatten()? {
         return Ok(producer);
     }
     let fresh = Some(fresh_id(broker).await?);
-    ask(broker, id, question(fresh)).await.flatten()?.ok_or(ErrorCode::UnknownServerError)
+    ask(broker, id, make_request(fresh)).await.flatten()?.ok_or(ErrorCode::UnknownServerError)
 }
 
-/// Takes partitions into a transaction.
+/// Adds partitions to a transaction.
 pub(crate) async fn add(broker: &Broker, request: AddPartitions) -> Result<(), ErrorCode> {
     ask(broker, &request.id.clone(), request).await.flatten()
 }
 
-/// The id of a producer that nobody has.
+/// Allocates an unused producer id.
 pub(crate) async fn fresh_id(broker: &Broker) -> Result<ProducerId, ErrorCode> {
     broker.partitions.next_producer_id(&broker.controller, broker.lifecycle.epoch()).await
 }
 
-/// The error for clients that do not know PRODUCER_FENCED.
+/// Maps PRODUCER_FENCED to the error code that older clients support.
 pub(crate) fn for_older_clients(code: ErrorCode) -> ErrorCode {
     if code == ErrorCode::ProducerFenced { ErrorCode::InvalidProducerEpoch } else { code }
 }
 
-/// Groups partitions by the names of their topics.
+/// Groups partitions by topic name.
 pub(crate) fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> BTreeMap<ByteString, Vec<i32>> {
@@ -76,9 +77,10 @@ pub(crate) fn by_topic<'a>(
     topics
 }
 
-/// Carries out the effects of coordinators, each in a task that ends with its coordinator.
+/// Returns the function that executes the effects of transaction coordinators. Each effect runs in a task that is cancelled when
+/// its coordinator stops.
 pub(crate) fn carry_out(broker: Weak<Broker>) -> impl Fn(Effect, CancellationToken) + Send + Sync + 'static {
-    move |effect, ended| {
+    move |effect, cancel| {
         let Some(broker) = broker.upgrade() else { return };
         task::spawn(async move {
             let work = async {
@@ -87,20 +89,20 @@ pub(crate) fn carry_out(broker: Weak<Broker>) -> impl Fn(Effect, CancellationTok
                     Effect::TimeOut(id, producer) => time_out(&broker, id, producer).await,
                 }
             };
-            ended.run_until_cancelled(work).await;
+            cancel.run_until_cancelled(work).await;
         });
     }
 }
 
-/// Aborts what takes too long. A failure is logged: the coordinator finds the transaction again.
+/// Aborts a transaction that has timed out. A failure is only logged, because the coordinator detects the timeout again.
 async fn time_out(broker: &Arc<Broker>, id: ByteString, producer: Producer) {
-    let asked = async {
+    let aborted = async {
         let (fresh, level) = (fresh_id(broker).await?, level(&broker.image()));
         let request = TimeOut { id: id.clone(), producer, fresh, level };
         ask(broker, &id, request).await
     };
-    match asked.await {
-        Ok(()) => tracing::info!(%id, producer_id = producer.id.0, "transaction aborted after its time-out"),
-        Err(code) => tracing::warn!(%id, %code, "cannot abort a transaction after its time-out"),
+    match aborted.await {
+        Ok(()) => tracing::info!(%id, producer_id = producer.id.0, "transaction aborted after its timeout"),
+        Err(code) => tracing::warn!(%id, %code, "cannot abort a transaction after its timeout"),
     }
 }

@@ -1,16 +1,15 @@
-//! The world of a simulation: hosts, the tasks that run on them and the network between them, in one thread of one
-//! tokio runtime whose clock is paused.
+//! The simulation runtime: hosts, their tasks and the network between them. Everything runs on one thread, in one tokio runtime
+//! with a paused clock.
 //!
-//! A host is a machine with at most one process. Its tasks are those spawned while one of its tasks is polled ([`task`]), so
-//! that a process needs not know that it is simulated. A host is stopped (its tasks are not polled, while time and its
-//! kernel go on), killed (its tasks are dropped, its kernel closes their sockets) or cut from its power (nobody is
-//! told). [`net`] is TCP: bytes arrive in order or not at all, a cut delays them until it heals, in each direction on its
-//! own.
+//! A host is a machine with at most one process. A task belongs to the host whose task spawned it ([`task`]), so the simulated
+//! code needs no changes. A host can be stopped (its tasks are not polled, but time and its kernel continue), killed (its tasks
+//! are dropped and its kernel closes their sockets) or powered off (its peers are not notified). [`net`] simulates TCP: bytes
+//! arrive in order or not at all. A network partition applies to one direction, and delays bytes until it heals.
 //!
-//! Everything random comes from one seed. Each poll of a task and each delivery is an event; [`trace`] is a hash over all
-//! of them, in their order and with their times: two runs of a seed have the same one.
+//! All randomness comes from one seed. Each task poll and each delivery is an event. [`trace`] is a hash over all events with
+//! their order and times, so two runs with the same seed have the same trace.
 //!
-//! The state is of the thread; only functions of this crate borrow it, and none calls out while it does.
+//! The state is thread-local. Only functions of this crate borrow it, and they call no outside code while it is borrowed.
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
@@ -28,18 +27,18 @@ pub use random::Random;
 
 use net::Network;
 
-/// A host, by its place in the order in which they were made.
+/// Identifies a host by its index in creation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostId(pub usize);
 
-/// What a host is doing.
+/// The run state of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// Its tasks run.
+    /// The host's tasks are polled.
     Running,
-    /// Its tasks do not run, as after SIGSTOP.
+    /// The host's tasks are not polled, as after SIGSTOP.
     Stopped,
-    /// It has no power.
+    /// The host is powered off.
     Off,
 }
 
@@ -48,11 +47,11 @@ struct Host {
     name: String,
     address: Ipv4Addr,
     state: State,
-    /// Counts the processes; tasks of earlier ones never run again.
+    /// The number of the current process. Tasks of earlier processes never run again.
     process: u64,
     tasks: Vec<AbortHandle>,
     live_tasks: usize,
-    /// Tasks that were to run while the host was stopped.
+    /// Tasks that were woken while the host was stopped.
     parked: Vec<Waker>,
     skew_ms: i64,
 }
@@ -76,14 +75,14 @@ thread_local! {
     static SKEW_MS: Cell<i64> = const { Cell::new(0) };
 }
 
-/// The time of day at the beginning of every world: noon of the first day of 2026, UTC.
+/// The wall-clock time at which every simulation starts: 2026-01-01 12:00 UTC.
 const DAWN: Duration = Duration::from_secs(1_767_268_800);
 
 fn with<R>(act: impl FnOnce(&mut World) -> R) -> R {
-    WORLD.with_borrow_mut(|world| act(world.as_mut().expect("a world has begun")))
+    WORLD.with_borrow_mut(|world| act(world.as_mut().expect("the simulation has been started")))
 }
 
-/// Begins a world without hosts, in the runtime that will run it. Replaces the one before.
+/// Starts a simulation without hosts, replacing any previous one. Call it inside the runtime that will run the simulation.
 pub fn begin(seed: u64) {
     let network = Network::default();
     let world = World {
@@ -98,12 +97,12 @@ pub fn begin(seed: u64) {
     tokio::spawn(net::deliver());
 }
 
-/// Calls `hook` at every moment in which something is delivered, from now on.
+/// Registers `hook` to be called at every instant at which the network delivers something.
 pub fn on_step(hook: impl FnMut() + 'static) {
     STEP.set(Some(Box::new(hook)));
 }
 
-/// Tells whoever looks on.
+/// Calls the hook registered with `on_step`, if any.
 fn step() {
     if let Some(mut hook) = STEP.take() {
         hook();
@@ -111,11 +110,11 @@ fn step() {
     }
 }
 
-/// Adds a host that runs.
+/// Adds a running host.
 pub fn add_host(name: &str) -> HostId {
     with(|world| {
         let number = world.hosts.len();
-        let address = Ipv4Addr::new(10, 0, 0, u8::try_from(number + 1).expect("few hosts"));
+        let address = Ipv4Addr::new(10, 0, 0, u8::try_from(number + 1).expect("at most 255 hosts"));
         world.hosts.push(Host {
             name: name.to_owned(),
             address,
@@ -130,33 +129,33 @@ pub fn add_host(name: &str) -> HostId {
     })
 }
 
-/// What the host is doing.
+/// Returns the run state of the host.
 pub fn state(host: HostId) -> State {
     with(|world| world.hosts[host.0].state)
 }
 
-/// Polls its tasks no more until [`resume`].
+/// Stops polling the host's tasks until [`resume`].
 pub fn stop(host: HostId) {
     with(|world| world.hosts[host.0].state = State::Stopped);
 }
 
 /// Polls the tasks of a stopped host again.
 pub fn resume(host: HostId) {
-    let parked = with(|world| {
+    let wakers = with(|world| {
         let host = &mut world.hosts[host.0];
         host.state = State::Running;
         std::mem::take(&mut host.parked)
     });
-    parked.into_iter().for_each(Waker::wake);
+    wakers.into_iter().for_each(Waker::wake);
 }
 
-/// Ends the process: its tasks never run again, its sockets are closed. Resolves when all of it is gone.
+/// Kills the host's process: its tasks are dropped and its sockets are closed. Resolves when all tasks are dropped.
 pub async fn kill(host: HostId) {
     end_process(host);
     gone(host).await;
 }
 
-/// Takes the power away: the process ends, and nobody hears of it.
+/// Powers the host off. The process ends without notifying its peers.
 pub async fn power_off(host: HostId) {
     with(|world| {
         world.hosts[host.0].state = State::Off;
@@ -166,7 +165,7 @@ pub async fn power_off(host: HostId) {
     gone(host).await;
 }
 
-/// Gives the power back. What others still send to the former process is answered with a reset.
+/// Powers the host on. Peers that still send on the old connections get a reset.
 pub fn power_on(host: HostId) {
     with(|world| {
         world.hosts[host.0].state = State::Running;
@@ -193,17 +192,17 @@ async fn gone(host: HostId) {
     }
 }
 
-/// Sets how far the host's time of day is from the true one, in milliseconds.
+/// Sets the offset of the host's wall clock from the true time, in milliseconds.
 pub fn skew(host: HostId, skew_ms: i64) {
     with(|world| world.hosts[host.0].skew_ms = skew_ms);
 }
 
-/// Lets nothing more through from one host to another, until [`heal`].
+/// Blocks traffic from one host to another until [`heal`].
 pub fn cut(from: HostId, to: HostId) {
     with(|world| world.network.cuts.insert((from, to)));
 }
 
-/// Lets everything through again, what was held first.
+/// Unblocks traffic from one host to another. Delayed segments are delivered first.
 pub fn heal(from: HostId, to: HostId) {
     with(|world| {
         world.network.cuts.remove(&(from, to));
@@ -211,22 +210,22 @@ pub fn heal(from: HostId, to: HostId) {
     });
 }
 
-/// Bounds of the time that a segment takes from one host to another, in milliseconds.
+/// Sets the minimum and maximum network latency, in milliseconds.
 pub fn set_latency_ms(min: u64, max: u64) {
     with(|world| world.network.latency_ms = (min, max.max(min)));
 }
 
-/// Breaks every connection between two hosts; yields how many there were.
+/// Resets every connection between two hosts. Returns the number of connections.
 pub fn reset(a: HostId, b: HostId) -> usize {
     with(|world| world.reset(a, b))
 }
 
-/// Polls and deliveries so far.
+/// Returns the number of polls and deliveries so far.
 pub fn events() -> u64 {
     with(|world| world.events)
 }
 
-/// Deliveries so far.
+/// Returns the number of deliveries so far.
 pub fn deliveries() -> u64 {
     with(|world| world.network.deliveries)
 }
@@ -236,16 +235,16 @@ pub fn trace() -> u64 {
     with(|world| world.trace)
 }
 
-/// Time since the world began.
+/// Returns the time since the simulation started.
 pub fn elapsed() -> Duration {
     with(|world| world.began.elapsed())
 }
 
-/// The time of day on the host whose task is polled, `since_dawn` after the clock began.
-pub fn time_of_day(since_dawn: Duration) -> Duration {
+/// Returns the wall-clock time of the current task's host, given the time elapsed since the simulation started.
+pub fn time_of_day(since_start: Duration) -> Duration {
     let skew_ms = SKEW_MS.try_with(Cell::get).unwrap_or_default();
     let skew = Duration::from_millis(skew_ms.unsigned_abs());
-    let true_time = DAWN + since_dawn;
+    let true_time = DAWN + since_start;
     if skew_ms < 0 { true_time - skew } else { true_time + skew }
 }
 
@@ -254,7 +253,7 @@ impl World {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Counts an event.
+    /// Counts an event and adds it to the trace.
     fn happened(&mut self, kind: u64, detail: u64) {
         self.events += 1;
         for word in [self.now_ms(), kind, detail] {

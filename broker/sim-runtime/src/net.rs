@@ -1,16 +1,17 @@
-//! TCP between hosts. A listener's backlog, handshakes and closing are the kernel's business and go on while the host is
-//! stopped.
+//! Simulated TCP between hosts. The simulated kernel handles backlogs, handshakes and closing, so these continue while the host
+//! is stopped.
 //!
 //! | segment | on arrival |
 //! |---|---|
-//! | Syn | joins the listener's backlog, answered by SynAck; where nobody listens, by Rst |
-//! | SynAck | the connect is done |
-//! | Data | waits for its reader; where nobody holds the socket any more, answered by Rst |
-//! | Fin | the reader finds the end behind what arrived before |
+//! | Syn | enters the listener's backlog and triggers a SynAck; triggers a Rst if there is no listener |
+//! | SynAck | completes the connect |
+//! | Data | is queued for the reader; triggers a Rst if the socket is closed |
+//! | Fin | the reader gets EOF after the data that has already arrived |
 //! | Rst | reading and writing fail |
 //!
-//! Segments of one direction arrive in order. One that cannot pass (a cut, a host without power) waits, and those behind
-//! it, until it can: the sender's kernel repeats it for longer than anybody here waits.
+//! Segments in one direction arrive in order. A segment that is blocked by a network partition or a powered-off host waits until
+//! the path is open, and so do the segments after it. This models a sender that retransmits for longer than any timeout in the
+//! simulation.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -49,15 +50,15 @@ enum Segment {
 struct End {
     host: HostId,
     address: SocketAddr,
-    /// Somebody holds it: a stream, a backlog, or a connect under way.
+    /// True while a stream, a backlog or a pending connect owns this socket.
     is_held: bool,
-    /// On their way from here, the next first.
+    /// Outgoing segments in flight, oldest first.
     sent: VecDeque<Segment>,
-    /// When the last one arrives, in milliseconds.
+    /// The arrival time of the last outgoing segment, in milliseconds.
     last_at: u64,
-    /// Those of `sent` that could not pass.
+    /// The number of segments in `sent` that are blocked.
     stalled: usize,
-    /// Bytes that went out and were not read yet.
+    /// Bytes that were sent but that the peer has not read yet.
     unread_bytes: usize,
     has_finished: bool,
     arrived: VecDeque<Bytes>,
@@ -93,7 +94,7 @@ impl End {
     }
 }
 
-/// A connection and one of its ends: 0 asked for it, 1 accepted it.
+/// A connection id and one of its ends: 0 is the client, 1 is the server.
 type Side = (u64, usize);
 
 #[derive(Debug, Default)]
@@ -109,9 +110,9 @@ pub(crate) struct Network {
     pub(crate) deliveries: u64,
     connections: BTreeMap<u64, [End; 2]>,
     listening: BTreeMap<(HostId, u16), Listening>,
-    /// When the next segment of a side arrives.
+    /// The arrival times of the segments in flight, earliest first.
     due: BinaryHeap<Reverse<(u64, u64, Side)>>,
-    /// Counts what is due, so that what is due at once keeps its order.
+    /// A sequence number that keeps segments with the same arrival time in order.
     count: u64,
     next_port: u16,
     moved: Arc<Notify>,
@@ -134,7 +135,7 @@ impl Default for Network {
 }
 
 impl Network {
-    /// The host's power is gone: it holds no ends, sends nothing more, listens nowhere.
+    /// Drops the sockets, outgoing segments and listeners of a host that lost power.
     pub(crate) fn forget(&mut self, host: HostId) {
         for ends in self.connections.values_mut() {
             for end in ends.iter_mut().filter(|end| end.host == host) {
@@ -176,7 +177,7 @@ impl World {
         !self.network.cuts.contains(&(from, to)) && self.hosts[to.0].state != State::Off
     }
 
-    /// Sends what was held and may pass now.
+    /// Reschedules the blocked segments whose path is open again.
     pub(crate) fn release(&mut self) {
         let (now, mut passing) = (self.now_ms(), Vec::new());
         for (id, ends) in &self.network.connections {
@@ -199,7 +200,8 @@ impl World {
         let mut broken = 0;
         for ends in self.network.connections.values_mut() {
             let hosts = (ends[0].host, ends[1].host);
-            // A handshake that is reset reads as a refusal, and only an address where nobody listens refuses.
+            // Skip handshakes: resetting one would look like "connection refused", which must only happen if there is no
+            // listener.
             let is_established = ends[0].is_established;
             if is_established && (hosts == (a, b) || hosts == (b, a)) {
                 broken += 1;
@@ -230,7 +232,7 @@ impl World {
         Ok(id)
     }
 
-    /// Nobody holds the end any more.
+    /// Closes a socket after its last owner has dropped it.
     fn close(&mut self, (id, side): Side) {
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
@@ -256,17 +258,17 @@ impl World {
         }
     }
 
-    /// The next segment of a side comes to the other, or waits.
+    /// Delivers the next segment of a side to the other side, or marks it as blocked.
     fn arrive(&mut self, (id, side): Side) {
         let Some(ends) = self.network.connections.get(&id) else { return };
         let (from, to) = (ends[side].host, ends[1 - side].host);
-        let may_pass = self.may_pass(from, to);
+        let reachable = self.may_pass(from, to);
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
         if end.sent.is_empty() {
             return;
         }
-        if !may_pass || end.stalled > 0 {
+        if !reachable || end.stalled > 0 {
             end.stalled += 1;
             return;
         }
@@ -315,7 +317,7 @@ impl World {
         }
     }
 
-    /// Everything that arrives by now.
+    /// Delivers all segments that are due.
     fn arrive_due(&mut self) {
         let now = self.now_ms();
         while let Some(Reverse((at, _, side))) = self.network.due.peek().copied() {
@@ -328,13 +330,13 @@ impl World {
     }
 }
 
-/// Delivers segments when they are due, for as long as the world is there.
+/// Delivers segments when they are due, until the simulation ends.
 pub(crate) async fn deliver() {
     let (began, moved) = with(|world| (world.began, world.network.moved.clone()));
-    let mut seen_at = None;
+    let mut last_step_at = None;
     loop {
         let now = Some(Instant::now());
-        if std::mem::replace(&mut seen_at, now) != now {
+        if std::mem::replace(&mut last_step_at, now) != now {
             crate::step();
         }
         let next = with(|world| {

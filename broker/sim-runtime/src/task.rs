@@ -1,4 +1,4 @@
-//! Tasks of hosts: what `tokio::spawn` and its kin are to a process that runs on a machine.
+//! Tasks of simulated hosts: replacements for `tokio::spawn` and related functions.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -11,9 +11,9 @@ use tokio::task::JoinHandle;
 
 use crate::{CURRENT, HostId, SKEW_MS, State, with};
 
-/// A task that could run gives way to others once in so many times, so that seeds differ in their interleavings.
+/// A ready task yields with a probability of 1 in this value, so that different seeds give different interleavings.
 const YIELD_ONE_IN: u64 = 16;
-/// Work that blocks is slow once in so many times, and then takes up to so long.
+/// Blocking work is slow with a probability of 1 in `SLOW_ONE_IN`, and then takes up to `SLOW_MS_MAX`.
 const SLOW_ONE_IN: u64 = 4;
 const SLOW_MS_MAX: u64 = 50;
 
@@ -24,16 +24,16 @@ thread_local! {
     static BLOCKING_RUNNER: Cell<Option<BlockingRunner>> = const { Cell::new(None) };
 }
 
-/// Runs a future on the host whose task calls.
+/// Spawns a future on the current task's host.
 ///
 /// # Panics
-/// Outside of every host.
+/// Panics if it is not called from a host's task.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    spawn_on(CURRENT.get().expect("a task of a host spawns"), future)
+    spawn_on(CURRENT.get().expect("spawn is only called from a host's task"), future)
 }
 
 /// Runs a future on `host`.
@@ -74,16 +74,16 @@ pub fn set_blocking_runner(runner: BlockingRunner) {
 
 /// Calls `work` as a task of `host`, with that host's clock.
 pub fn enter<R>(host: HostId, work: impl FnOnce() -> R) -> R {
-    let _here = Here::at(host, with(|world| world.hosts[host.0].skew_ms));
+    let _guard = Here::at(host, with(|world| world.hosts[host.0].skew_ms));
     work()
 }
 
-/// Does `work`.
+/// Runs `work` directly. Replaces `tokio::task::block_in_place`.
 pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Does `work`, and sometimes returns late: on a machine, other threads go on and see what it has done so far.
+/// Runs `work`, and sometimes returns late. This models other threads that see the effects of `work` before the caller continues.
 pub async fn block_beside_others(work: impl FnOnce()) {
     work();
     let late_ms =
@@ -93,7 +93,7 @@ pub async fn block_beside_others(work: impl FnOnce()) {
     }
 }
 
-/// The host whose task is polled.
+/// Returns the host of the task that is being polled.
 pub fn current() -> Option<HostId> {
     CURRENT.get()
 }
@@ -128,20 +128,20 @@ impl<F: Future> Future for Hosted<F> {
             Some(skew_ms)
         });
         let Some(skew_ms) = skew_ms else { return Poll::Pending };
-        let _here = Here::at(host, skew_ms);
+        let _guard = Here::at(host, skew_ms);
         self.future.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(context))
     }
 }
 
 impl<F> Drop for Hosted<F> {
     fn drop(&mut self) {
-        let _here = Here::at(self.host, 0);
+        let _guard = Here::at(self.host, 0);
         self.future = None;
         with(|world| world.hosts[self.host.0].live_tasks -= 1);
     }
 }
 
-/// While it lives, a task of the host is polled.
+/// Sets the current host and its clock skew, and restores the previous ones on drop.
 struct Here(Option<HostId>, i64);
 
 impl Here {

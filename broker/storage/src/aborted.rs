@@ -1,4 +1,5 @@
-//! The aborted index of a segment: `<base offset>.txnindex` (KIP-98), which tells `read_committed` readers what to skip.
+//! The aborted transaction index of a segment, `<base offset>.txnindex` (KIP-98). `read_committed` consumers use it to skip
+//! aborted records.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -36,7 +37,7 @@ pub struct AbortedTransaction {
     pub producer_id: ProducerId,
     /// The offset of its abort marker.
     pub last_offset: Offset,
-    /// No transaction that began below was open when this one was aborted.
+    /// The last stable offset after the abort: no open transaction had started below this offset.
     pub last_stable_offset: Offset,
 }
 
@@ -45,7 +46,7 @@ pub struct AbortedTransaction {
 pub(crate) struct AbortedIndex {
     path: PathBuf,
     file: OnceLock<Arc<dyn DiskFile>>,
-    /// The entries that readers see.
+    /// The number of entries that are visible to readers.
     len: AtomicU64,
 }
 
@@ -55,7 +56,7 @@ impl AbortedIndex {
         Self { path, file: OnceLock::new(), len: AtomicU64::new(0) }
     }
 
-    /// An index whose file has `size` bytes. A partial entry at the end is ignored.
+    /// Opens an existing index file of `size` bytes. A partial entry at the end is ignored.
     pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Listed).context("open", &path)?;
         Ok(Self { path, file: file.into(), len: AtomicU64::new(size / ENTRY_BYTES) })
@@ -174,7 +175,7 @@ impl AbortedIndex {
             .collect()
     }
 
-    /// One block of entries from `first` on, and none from `end` on. An invalid entry is `None`.
+    /// Reads at most one block of the entries in `first..end`. An invalid entry is `None`.
     fn read(&self, first: u64, end: u64) -> Result<Vec<Option<AbortedTransaction>>, StorageError> {
         let mut bytes = vec![0; ((end - first).min(BLOCK_ENTRIES) * ENTRY_BYTES) as usize];
         let read = self.file.get().map_or(Ok(0), |file| file.read_at(&mut bytes, first * ENTRY_BYTES));

@@ -1,4 +1,4 @@
-//! Kafka's checkpoint files: a line with the version 0, a line with the number of entries, one line for each.
+//! Kafka's checkpoint files: a line with the version (0), a line with the entry count, and one line per entry.
 
 use std::io;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 
-/// The entries; `None` where the file is absent or not whole.
+/// Reads the entries. Returns `None` if the file is missing or incomplete.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<String>>, StorageError> {
     let contents = match disk.read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -21,12 +21,12 @@ fn parse(contents: &[u8]) -> Option<Vec<String>> {
     let is_known = lines.next()?.trim() == "0";
     let count: usize = lines.next()?.trim().parse().ok()?;
     let entries: Vec<String> = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
-    // A number that was cut short is one too.
+    // A truncated number would still parse, so require the final newline.
     let is_whole = entries.len() == count && text.ends_with('\n');
     (is_known && is_whole).then_some(entries)
 }
 
-/// Replaces the file in one step.
+/// Replaces the file atomically.
 pub(crate) fn write(
     disk: &dyn Disk,
     path: &Path,

@@ -1,19 +1,19 @@
-//! What a log directory holds beside logs, in Kafka's bytes.
+//! The files in a log directory, other than the logs themselves. Kafka's files use Kafka's formats.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `.lock` | locked while a broker runs |
 //! | `meta.properties` | cluster id, node id, directory id |
-//! | `recovery-point-offset-checkpoint` | per partition, from which offset on the start after a crash reads the log |
+//! | `recovery-point-offset-checkpoint` | per partition, the offset at which recovery after a crash starts |
 //! | `replication-offset-checkpoint` | per partition, the high watermark |
-//! | `cleaner-offset-checkpoint` | per compacted partition, up to which offset it is clean |
-//! | `log-start-offset-checkpoint` | per partition, below which offset records were deleted, where that is inside a segment |
+//! | `cleaner-offset-checkpoint` | per compacted partition, the offset up to which it has been compacted |
+//! | `log-start-offset-checkpoint` | per partition, the log start offset, if it is inside a segment |
 //! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) |
 //! | `.milena_partial_shutdown` | the same, if a log was offline and still needs recovery |
-//! | `.milena_log_sizes` | per partition, the bytes of the log at the last clean shutdown |
-//! | `.milena_run` | under which epoch the broker is registered, or about to be: see [`Run`](crate::Run) |
+//! | `.milena_log_sizes` | per partition, the size of the log at the last clean shutdown |
+//! | `.milena_run` | the broker epoch of the current or upcoming registration: see [`Run`](crate::Run) |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
-//! | `<topic>-<partition>.<32 hex digits>-delete/` | a log on its way out |
+//! | `<topic>-<partition>.<32 hex digits>-delete/` | a log that is being deleted |
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,12 +40,12 @@ const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_SIZES: &str = ".milena_log_sizes";
 pub(crate) const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
-/// Ending of the folder of a log that is being deleted.
+/// Suffix of the directory of a log that is being deleted.
 pub const DELETED_SUFFIX: &str = "-delete";
-/// The longest name a folder may have, in bytes.
+/// Maximum length of a directory name, in bytes.
 const FOLDER_NAME_BYTES_MAX: usize = 255;
 
-/// A partition, as the names of folders and checkpoints spell it.
+/// A topic name and partition index, as used in directory names and checkpoint files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
     /// Name of the topic.
@@ -55,7 +55,7 @@ pub struct PartitionKey {
 }
 
 impl PartitionKey {
-    /// The partition whose folder has this name; `None` for any other folder.
+    /// Parses the name of a partition's directory. Returns `None` for any other name.
     pub fn of_folder(name: &str) -> Option<Self> {
         let (topic, index) = name.rsplit_once('-')?;
         let is_number = !index.is_empty() && index.bytes().all(|byte| byte.is_ascii_digit());
@@ -63,7 +63,7 @@ impl PartitionKey {
         Some(Self { topic: topic.to_owned(), index })
     }
 
-    /// The name of the folder while the log is being deleted; `unique` keeps it apart from others.
+    /// Returns the directory name to use while the log is being deleted. `unique` prevents name collisions.
     pub fn deleted_folder(&self, unique: Uuid) -> String {
         let suffix = format!(".{}{DELETED_SUFFIX}", unique.simple());
         let mut name = self.to_string();
@@ -79,17 +79,17 @@ impl fmt::Display for PartitionKey {
     }
 }
 
-/// Keeps a second broker out of a log directory until it is dropped.
+/// An exclusive lock on a log directory, which keeps other brokers out. It is released on drop.
 #[derive(Debug)]
 pub struct LogDirLock(#[expect(dead_code, reason = "the lock lives as long as the open file")] File);
 
 impl LogDirLock {
-    /// Locks the directory; `None` where another process has it.
+    /// Locks the directory. Returns `None` if another process holds the lock.
     ///
     /// # Errors
-    /// Of the disk.
-    pub fn acquire(folder: &Path) -> Result<Option<Self>, StorageError> {
-        let path = folder.join(LOCK);
+    /// Disk errors.
+    pub fn acquire(dir: &Path) -> Result<Option<Self>, StorageError> {
+        let path = dir.join(LOCK);
         let file =
             OpenOptions::new().create(true).truncate(false).write(true).open(&path).context("open", &path)?;
         match file.try_lock() {
@@ -100,24 +100,24 @@ impl LogDirLock {
     }
 }
 
-/// Whose directory this is.
+/// The contents of `meta.properties`, which identifies the owner of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// The node.
+    /// The node id.
     pub node_id: NodeId,
-    /// The directory itself (KIP-858).
+    /// The directory id (KIP-858).
     pub directory_id: Uuid,
 }
 
 impl MetaProperties {
-    /// Reads `meta.properties`; `None` where the directory is not formatted.
+    /// Reads `meta.properties`. Returns `None` if the directory is not formatted.
     ///
     /// # Errors
-    /// `Corrupt` where a key is missing or the version is unknown; those of the disk.
-    pub fn read(disk: &dyn Disk, folder: &Path) -> Result<Option<Self>, StorageError> {
-        let path = folder.join(META_PROPERTIES);
+    /// `Corrupt` if a key is missing or the version is unknown. Also disk errors.
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
+        let path = dir.join(META_PROPERTIES);
         let Some(contents) = read_optional(disk, &path)? else { return Ok(None) };
         let text = String::from_utf8_lossy(&contents);
         let value = |key: &str| {
@@ -133,15 +133,15 @@ impl MetaProperties {
         };
         parse()
             .map(Some)
-            .ok_or_else(|| StorageError::corrupt(&path, 0, "not the meta.properties of version 1"))
+            .ok_or_else(|| StorageError::corrupt(&path, 0, "not a valid version 1 meta.properties file"))
     }
 
     /// Writes `meta.properties` durably.
     ///
     /// # Errors
-    /// Of the disk.
-    pub fn write(&self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        let path = folder.join(META_PROPERTIES);
+    /// Disk errors.
+    pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        let path = dir.join(META_PROPERTIES);
         let (cluster, directory) = (&self.cluster_id, base64(self.directory_id));
         let text = format!(
             "#\ncluster.id={cluster}\ndirectory.id={directory}\nnode.id={}\nversion=1\n",
@@ -151,7 +151,7 @@ impl MetaProperties {
     }
 }
 
-/// The mark of a stop in order.
+/// The clean shutdown marker file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanShutdown {
     /// The epoch under which the broker was registered.
@@ -159,41 +159,41 @@ pub struct CleanShutdown {
 }
 
 impl CleanShutdown {
-    /// Reads the mark and removes it, so that a crash from here on is seen as one.
+    /// Reads the marker file and removes it, so that a later crash is detected as an unclean shutdown.
     ///
     /// # Errors
-    /// Of the disk.
-    pub fn take(disk: &dyn Disk, folder: &Path) -> Result<Option<Self>, StorageError> {
+    /// Disk errors.
+    pub fn take(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let mut found = None;
-        // Kafka leaves Milena's marker alone, so its own is the newer one.
-        for path in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN].map(|name| folder.join(name)) {
+        // Kafka does not remove Milena's marker. If both markers exist, Kafka's is the newer one.
+        for path in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN].map(|name| dir.join(name)) {
             if let Some(contents) = read_optional(disk, &path)? {
                 disk.remove_file(&path).context("remove", &path)?;
                 found = Some(contents);
             }
         }
         let Some(contents) = found else { return Ok(None) };
-        disk.sync_dir(folder).context("sync folder", folder)?;
+        disk.sync_dir(dir).context("sync directory", dir)?;
         let text = String::from_utf8_lossy(&contents);
         let digits = text.split_once("\"brokerEpoch\"").map(|(_, rest)| rest.trim_start_matches([':', ' ']));
         let digits = digits.map(|rest| rest.trim_end_matches(|c: char| !c.is_ascii_digit()));
         Ok(Some(Self { broker_epoch: digits.and_then(|digits| digits.parse().ok()).unwrap_or(-1) }))
     }
 
-    /// Writes the mark durably. Everything else must be durable before.
-    ///
-    /// # Errors
-    /// Of the disk.
-    pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        self.write_as(disk, folder, true)
-    }
-
-    /// [`CleanShutdown::write`], with a name that Apache Kafka ignores unless all logs were closed.
+    /// Writes the marker file durably. All other data must already be durable.
     ///
     /// # Errors
     /// Disk errors.
-    pub fn write_as(self, disk: &dyn Disk, folder: &Path, closed_all_logs: bool) -> Result<(), StorageError> {
-        let path = folder.join(if closed_all_logs { CLEAN_SHUTDOWN } else { PARTIAL_SHUTDOWN });
+    pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        self.write_as(disk, dir, true)
+    }
+
+    /// Like [`CleanShutdown::write`]. If not all logs were closed, it uses a file name that Apache Kafka ignores.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn write_as(self, disk: &dyn Disk, dir: &Path, closed_all_logs: bool) -> Result<(), StorageError> {
+        let path = dir.join(if closed_all_logs { CLEAN_SHUTDOWN } else { PARTIAL_SHUTDOWN });
         let text = format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch);
         disk.replace(&path, text.as_bytes(), true)
     }
@@ -202,84 +202,84 @@ impl CleanShutdown {
     ///
     /// # Errors
     /// Disk errors.
-    pub fn has_closed_all_logs(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
-        Ok(read_optional(disk, &folder.join(CLEAN_SHUTDOWN))?.is_some())
+    pub fn has_closed_all_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+        Ok(read_optional(disk, &dir.join(CLEAN_SHUTDOWN))?.is_some())
     }
 }
 
 /// An offset per partition.
 pub type Offsets = BTreeMap<PartitionKey, Offset>;
 
-/// Reads `recovery-point-offset-checkpoint`. `None` where it is absent or damaged.
+/// Reads `recovery-point-offset-checkpoint`. Returns `None` if it is missing or damaged.
 ///
 /// # Errors
-/// Of the disk.
-pub fn read_recovery_points(disk: &dyn Disk, folder: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_there(disk, &folder.join(RECOVERY_POINTS))
+/// Disk errors.
+pub fn read_recovery_points(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
+    read_offsets_if_there(disk, &dir.join(RECOVERY_POINTS))
 }
 
 /// Writes `recovery-point-offset-checkpoint` durably.
 ///
 /// # Errors
-/// Of the disk.
-pub fn write_recovery_points(disk: &dyn Disk, folder: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &folder.join(RECOVERY_POINTS), offsets)
+/// Disk errors.
+pub fn write_recovery_points(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+    write_offsets(disk, &dir.join(RECOVERY_POINTS), offsets)
 }
 
-/// Reads `log-start-offset-checkpoint`. An absent or damaged one is empty.
+/// Reads `log-start-offset-checkpoint`. A missing or damaged file gives an empty map.
 ///
 /// # Errors
-/// Of the disk.
-pub fn read_start_offsets(disk: &dyn Disk, folder: &Path) -> Result<Offsets, StorageError> {
-    read_offsets(disk, &folder.join(START_OFFSETS))
+/// Disk errors.
+pub fn read_start_offsets(disk: &dyn Disk, dir: &Path) -> Result<Offsets, StorageError> {
+    read_offsets(disk, &dir.join(START_OFFSETS))
 }
 
 /// Writes `log-start-offset-checkpoint` durably.
 ///
 /// # Errors
-/// Of the disk.
-pub fn write_start_offsets(disk: &dyn Disk, folder: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &folder.join(START_OFFSETS), offsets)
+/// Disk errors.
+pub fn write_start_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+    write_offsets(disk, &dir.join(START_OFFSETS), offsets)
 }
 
-/// Reads `replication-offset-checkpoint`. `None` where it is absent or damaged: every directory in use has one.
+/// Reads `replication-offset-checkpoint`, which every directory in use has. Returns `None` if it is missing or damaged.
 ///
 /// # Errors
-/// Of the disk.
-pub fn read_high_watermarks(disk: &dyn Disk, folder: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_there(disk, &folder.join(HIGH_WATERMARKS))
+/// Disk errors.
+pub fn read_high_watermarks(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
+    read_offsets_if_there(disk, &dir.join(HIGH_WATERMARKS))
 }
 
 /// Writes `replication-offset-checkpoint` durably.
 ///
 /// # Errors
-/// Of the disk.
-pub fn write_high_watermarks(disk: &dyn Disk, folder: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &folder.join(HIGH_WATERMARKS), offsets)
+/// Disk errors.
+pub fn write_high_watermarks(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+    write_offsets(disk, &dir.join(HIGH_WATERMARKS), offsets)
 }
 
-/// Reads `cleaner-offset-checkpoint`. An absent or damaged one is empty: logs are then cleaned from their start.
+/// Reads `cleaner-offset-checkpoint`. A missing or damaged file gives an empty map, so logs are compacted from their start.
 ///
 /// # Errors
-/// Of the disk.
-pub fn read_cleaner_offsets(disk: &dyn Disk, folder: &Path) -> Result<Offsets, StorageError> {
-    read_offsets(disk, &folder.join(CLEANER_OFFSETS))
+/// Disk errors.
+pub fn read_cleaner_offsets(disk: &dyn Disk, dir: &Path) -> Result<Offsets, StorageError> {
+    read_offsets(disk, &dir.join(CLEANER_OFFSETS))
 }
 
 /// Writes `cleaner-offset-checkpoint` durably.
 ///
 /// # Errors
-/// Of the disk.
-pub fn write_cleaner_offsets(disk: &dyn Disk, folder: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &folder.join(CLEANER_OFFSETS), offsets)
+/// Disk errors.
+pub fn write_cleaner_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+    write_offsets(disk, &dir.join(CLEANER_OFFSETS), offsets)
 }
 
-/// Reads `.milena_log_sizes`. An absent or damaged one is empty.
+/// Reads `.milena_log_sizes`. A missing or damaged file gives an empty map.
 ///
 /// # Errors
 /// Disk errors.
-pub fn read_log_sizes(disk: &dyn Disk, folder: &Path) -> Result<BTreeMap<PartitionKey, u64>, StorageError> {
-    let lines = read_offsets(disk, &folder.join(LOG_SIZES))?;
+pub fn read_log_sizes(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<PartitionKey, u64>, StorageError> {
+    let lines = read_offsets(disk, &dir.join(LOG_SIZES))?;
     Ok(lines.into_iter().map(|(key, bytes)| (key, bytes.0.cast_unsigned())).collect())
 }
 
@@ -289,32 +289,32 @@ pub fn read_log_sizes(disk: &dyn Disk, folder: &Path) -> Result<BTreeMap<Partiti
 /// Disk errors.
 pub fn write_log_sizes(
     disk: &dyn Disk,
-    folder: &Path,
+    dir: &Path,
     sizes: impl Iterator<Item = (PartitionKey, u64)>,
 ) -> Result<(), StorageError> {
     let lines = sizes.map(|(key, bytes)| (key, Offset(bytes.cast_signed()))).collect();
-    write_offsets(disk, &folder.join(LOG_SIZES), &lines)
+    write_offsets(disk, &dir.join(LOG_SIZES), &lines)
 }
 
-/// Reads `partition.metadata` of a log's folder; `None` where it is absent or damaged.
+/// Reads `partition.metadata` in a log's directory. Returns `None` if it is missing or damaged.
 ///
 /// # Errors
-/// Of the disk.
-pub fn read_topic_id(disk: &dyn Disk, log_folder: &Path) -> Result<Option<TopicId>, StorageError> {
-    let Some(contents) = read_optional(disk, &log_folder.join(PARTITION_METADATA))? else { return Ok(None) };
+/// Disk errors.
+pub fn read_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<Option<TopicId>, StorageError> {
+    let Some(contents) = read_optional(disk, &partition_dir.join(PARTITION_METADATA))? else { return Ok(None) };
     let text = String::from_utf8_lossy(&contents);
     let mut ids = text.lines().filter_map(|line| line.strip_prefix("topic_id:"));
     Ok(ids.next().and_then(|id| from_base64(id.trim())).map(TopicId))
 }
 
-/// Writes `partition.metadata` into the folder of a log that has none, or a damaged one. It is durable before the first
-/// record of the log: see [`sync_topic_id`]. What a crash leaves half written counts as absent.
+/// Writes `partition.metadata` for a log where it is missing or damaged. [`sync_topic_id`] makes it durable before the log's
+/// first record. A file that a crash left half written counts as missing.
 ///
 /// # Errors
-/// Of the disk.
-pub fn write_topic_id(disk: &dyn Disk, log_folder: &Path, topic_id: TopicId) -> Result<(), StorageError> {
+/// Disk errors.
+pub fn write_topic_id(disk: &dyn Disk, partition_dir: &Path, topic_id: TopicId) -> Result<(), StorageError> {
     let text = format!("version: 0\ntopic_id: {topic_id}\n");
-    let path = log_folder.join(PARTITION_METADATA);
+    let path = partition_dir.join(PARTITION_METADATA);
     let write = || {
         let file = disk.open(&path, Open::Create)?;
         file.set_len(0)?;
@@ -323,13 +323,13 @@ pub fn write_topic_id(disk: &dyn Disk, log_folder: &Path, topic_id: TopicId) -> 
     write().context("write", &path)
 }
 
-/// Makes the contents of `partition.metadata` durable, if it is there: no record of a log may outlive a crash of the machine
-/// without them, or the records of a deleted topic would be handed to the next one of its name.
+/// Syncs `partition.metadata`, if it exists. It must be durable before any record of the log. Otherwise, after a machine crash,
+/// the records of a deleted topic could be assigned to a new topic with the same name.
 ///
 /// # Errors
-/// Of the disk.
-pub fn sync_topic_id(disk: &dyn Disk, log_folder: &Path) -> Result<(), StorageError> {
-    let path = log_folder.join(PARTITION_METADATA);
+/// Disk errors.
+pub fn sync_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<(), StorageError> {
+    let path = partition_dir.join(PARTITION_METADATA);
     match disk.open(&path, Open::Existing).and_then(|file| file.sync()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         synced => synced.context("sync", &path),
@@ -387,36 +387,36 @@ mod tests {
 
     #[test]
     fn meta_properties_survive_a_round_trip() {
-        let (disk, folder) = mk_disk();
-        assert_eq!(MetaProperties::read(&disk, folder).unwrap(), None);
+        let (disk, dir) = mk_disk();
+        assert_eq!(MetaProperties::read(&disk, dir).unwrap(), None);
         let properties = MetaProperties {
             cluster_id: "4L6g3nShT-eMCtK--X86sw".into(),
             node_id: NodeId(3),
             directory_id: Uuid::max(),
         };
-        properties.write(&disk, folder).unwrap();
-        assert_eq!(MetaProperties::read(&disk, folder).unwrap(), Some(properties));
+        properties.write(&disk, dir).unwrap();
+        assert_eq!(MetaProperties::read(&disk, dir).unwrap(), Some(properties));
     }
 
     #[test]
     fn clean_shutdown_counts_once() {
-        let (disk, folder) = mk_disk();
-        CleanShutdown { broker_epoch: 42 }.write(&disk, folder).unwrap();
-        assert_eq!(CleanShutdown::take(&disk, folder).unwrap(), Some(CleanShutdown { broker_epoch: 42 }));
-        assert_eq!(CleanShutdown::take(&disk, folder).unwrap(), None);
+        let (disk, dir) = mk_disk();
+        CleanShutdown { broker_epoch: 42 }.write(&disk, dir).unwrap();
+        assert_eq!(CleanShutdown::take(&disk, dir).unwrap(), Some(CleanShutdown { broker_epoch: 42 }));
+        assert_eq!(CleanShutdown::take(&disk, dir).unwrap(), None);
     }
 
     #[test]
     fn offsets_survive_a_round_trip_and_damage_is_empty() {
-        let (disk, folder) = mk_disk();
+        let (disk, dir) = mk_disk();
         let key = PartitionKey::of_folder("truck-gps.v1-12").unwrap();
         assert_eq!((key.topic.as_str(), key.index.0), ("truck-gps.v1", 12));
         let offsets = Offsets::from([(key, Offset(7))]);
-        write_recovery_points(&disk, folder, &offsets).unwrap();
-        assert_eq!(read_recovery_points(&disk, folder).unwrap(), Some(offsets));
-        let file = disk.open(&folder.join(RECOVERY_POINTS), Open::Existing).unwrap();
+        write_recovery_points(&disk, dir, &offsets).unwrap();
+        assert_eq!(read_recovery_points(&disk, dir).unwrap(), Some(offsets));
+        let file = disk.open(&dir.join(RECOVERY_POINTS), Open::Existing).unwrap();
         file.set_len(5).unwrap();
-        assert_eq!(read_recovery_points(&disk, folder).unwrap(), None);
+        assert_eq!(read_recovery_points(&disk, dir).unwrap(), None);
     }
 
     #[test]
@@ -430,9 +430,9 @@ mod tests {
 
     #[test]
     fn topic_id_survives_a_round_trip() {
-        let (disk, folder) = mk_disk();
-        assert_eq!(read_topic_id(&disk, folder).unwrap(), None);
-        write_topic_id(&disk, folder, TopicId(Uuid::max())).unwrap();
-        assert_eq!(read_topic_id(&disk, folder).unwrap(), Some(TopicId(Uuid::max())));
+        let (disk, dir) = mk_disk();
+        assert_eq!(read_topic_id(&disk, dir).unwrap(), None);
+        write_topic_id(&disk, dir, TopicId(Uuid::max())).unwrap();
+        assert_eq!(read_topic_id(&disk, dir).unwrap(), Some(TopicId(Uuid::max())));
     }
 }

@@ -1,4 +1,4 @@
-//! What storage asks of a disk. Two disks exist, [`FsDisk`] and [`MemDisk`], and [`LazyDisk`] over either.
+//! The file system interface that storage uses. [`FsDisk`] and [`MemDisk`] implement it, and [`LazyDisk`] wraps either.
 //! [`ReservingDisk`] is [`FsDisk`] with reserved space for the metadata log.
 
 use std::fmt::Debug;
@@ -25,25 +25,25 @@ pub use memory::{Call, MemDisk, Survival};
 pub use reserve::ReservingDisk;
 pub use volume::Volume;
 
-/// Whether an absent file is an error or is made.
+/// Whether a missing file is an error or is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {
     /// The file must exist.
     Existing,
-    /// The file is made where it does not exist.
+    /// The file is created if it does not exist.
     Create,
-    /// The file was seen in its folder. A disk may put off opening it, and the error of one that is gone.
+    /// The file appeared in a directory listing. A disk may defer opening it, and then reports a missing file later.
     Listed,
 }
 
-/// A name in a folder.
+/// An entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
-    /// Without the folder.
+    /// The file name, without the directory.
     pub name: String,
-    /// Folder or file.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Of a file; 0 for a folder.
+    /// The file size, or 0 for a directory.
     pub size_bytes: u64,
 }
 
@@ -51,27 +51,27 @@ pub struct DirEntry {
 pub trait Disk: Send + Sync + Debug {
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>>;
-    /// Makes a folder and those above it.
+    /// Creates a directory and its missing parents.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// The names in a folder, in no order.
+    /// Lists a directory, in no particular order.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
-    /// Moves a file or folder, replacing a file that is in the way.
+    /// Renames a file or directory, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file. Open files stay readable.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a folder and everything in it.
+    /// Removes a directory and its contents.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Makes created, renamed and removed names of a folder durable.
+    /// Makes the creations, renames and removals in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Makes everything durable that was done on the file system that holds `path`.
+    /// Syncs the whole file system that contains `path`.
     fn sync_all(&self, path: &Path) -> io::Result<()>;
-    /// Names the run of the machine: what was written outlives the process, but what was not synced ends with the run.
-    /// `None` where that is not known.
+    /// Returns an id for the machine's current boot, or `None` if it is unknown. Unsynced writes survive a process crash but may
+    /// be lost when the boot id changes.
     fn boot_id(&self) -> Option<String>;
-    /// Names a file itself, in one word: a copy of it has another one. `None` where the disk does not say.
+    /// Returns an id for the file, without whitespace. A copy of the file has a different id. Returns `None` if it is unknown.
     fn file_id(&self, path: &Path) -> Option<String>;
-    /// Names the file system that holds `path`, from its mount to its unmount, in one word: a snapshot that takes its place has
-    /// another one. Comparable within one run of the machine. `None` where the disk does not say.
+    /// Returns an id, without whitespace, for the current mount of the file system that contains `path`. A snapshot mounted in
+    /// its place has a different id. Ids are only comparable within one boot. Returns `None` if it is unknown.
     fn mount_id(&self, path: &Path) -> Option<String>;
 
     /// Reads a whole file.
@@ -83,11 +83,11 @@ pub trait Disk: Send + Sync + Debug {
         Ok(contents)
     }
 
-    /// Replaces a whole file in one step: readers see the old contents or the new. Durable ones survive a crash of
-    /// the machine from here on.
+    /// Replaces a file atomically: readers see either the old or the new contents. If `durable` is true, the new contents survive
+    /// a machine crash once this returns.
     ///
     /// # Errors
-    /// Of the disk: to "write" leaves the old contents, to "sync" leaves it open which of the two a crash would show.
+    /// Disk errors. After a "write" error the old contents remain. After a "sync" error a crash may leave either version.
     fn replace(&self, path: &Path, contents: &[u8], durable: bool) -> Result<(), StorageError> {
         let temporary = path.with_added_extension("tmp");
         let write = || {
@@ -99,7 +99,7 @@ pub trait Disk: Send + Sync + Debug {
             }
             self.rename(&temporary, path)
         };
-        // A temporary file that is used again could show its earlier contents after a power loss.
+        // Remove the temporary file on failure. If it were reused, it could show its earlier contents after a power loss.
         write().inspect_err(|_| _ = self.remove_file(&temporary)).context("write", path)?;
         match (durable, path.parent()) {
             (true, Some(parent)) => self.sync_dir(parent).context("sync", parent),
@@ -108,7 +108,7 @@ pub trait Disk: Send + Sync + Debug {
     }
 }
 
-/// Removes a file unless it is gone already.
+/// Removes a file if it exists.
 pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
     match disk.remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -120,19 +120,19 @@ pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), Storag
 pub trait DiskFile: Send + Sync + Debug {
     /// Size in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Reads until `buffer` is full or the file ends; yields the bytes read.
+    /// Reads until `buffer` is full or the file ends. Returns the number of bytes read.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
-    /// Writes `parts` one after the other, starting at `position`. Part of them may be written when it fails.
+    /// Writes `parts` consecutively, starting at `position`. A failure may leave a partial write.
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()>;
-    /// Cuts the file, or grows it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> io::Result<()>;
     /// Makes the contents durable.
     fn sync(&self) -> io::Result<()>;
-    /// When the file was written last; `None` on a disk without a clock.
+    /// Returns the modification time, or `None` on a disk without a clock.
     fn modified(&self) -> io::Result<Option<Timestamp>>;
-    /// Changes what [`DiskFile::modified`] says.
+    /// Sets the modification time that [`DiskFile::modified`] returns.
     fn set_modified(&self, at: Timestamp) -> io::Result<()>;
-    /// A part of the file for a socket, read as late as possible.
+    /// Returns a range of the file to send to a socket. The bytes are read as late as possible.
     fn slice(&self, position: u64, length: u64) -> io::Result<Records>;
 
     /// Whether the file has no bytes.

@@ -1,4 +1,4 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,21 +9,21 @@ use milena_protocol::Offset;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// What went wrong with a file, and where.
+/// A storage error, with the affected path.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// The disk refused. The action is a present-tense verb.
+    /// A disk operation failed.
     #[error("{action} {}: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation, as a present-tense verb.
         action: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// The disk's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file has invalid contents.
     #[error("{} is corrupt at byte {position}: {reason}", path.display())]
     Corrupt {
         /// The file.
@@ -39,18 +39,18 @@ pub enum StorageError {
         /// The directory of the log.
         path: PathBuf,
     },
-    /// The owner stopped a cleaning.
+    /// The caller cancelled a compaction.
     #[error("cleaning {} was stopped", path.display())]
     Interrupted {
         /// The segment that was read.
         path: PathBuf,
     },
-    /// An offset that the log does not have.
+    /// The requested offset is outside the log.
     #[error("offset {offset} is outside {start}..{end} of {}", path.display())]
     OutOfRange {
-        /// The folder of the log.
+        /// The directory of the log.
         path: PathBuf,
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
         /// Log start offset.
         start: Offset,
@@ -64,41 +64,41 @@ impl StorageError {
         Self::Corrupt { path: path.to_owned(), position, reason: reason.to_string() }
     }
 
-    /// The disk has no room for what was to be written, and what was written before is not in doubt: a sync that finds
-    /// no room is another error.
+    /// Returns whether a write failed because the disk is full. A sync that fails for lack of space does not count, because
+    /// earlier writes may then be lost.
     pub fn is_full(&self) -> bool {
         let is_full = matches!(self, Self::Io { source, .. }
             if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded));
         is_full && !self.is_sync()
     }
 
-    /// A file or folder is not there.
+    /// Returns whether a file or directory does not exist.
     pub fn is_missing(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// The process, or the system, could open no more files. It may later.
+    /// Returns whether the process or the system has run out of file descriptors. A later attempt may succeed.
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, Self::Io { source, .. } if matches!(source.raw_os_error(), Some(EMFILE | ENFILE)))
     }
 
-    /// Whether the cause can pass and leaves no doubt about the files. A change that fails this way can be undone.
+    /// Returns whether the error is temporary and leaves the files in a known state. A change that fails this way can be undone.
     pub fn is_transient(&self) -> bool {
         self.is_full()
             || self.is_out_of_files()
             || matches!(self, Self::OutOfRange { .. } | Self::Interrupted { .. })
     }
 
-    /// What was written before may be lost: the disk could not make it durable.
+    /// Returns whether a sync failed, which means that earlier writes may be lost.
     pub fn is_sync(&self) -> bool {
-        // A file that could not be opened was not synced either, and may be later.
+        // If the file could not be opened, the sync was never attempted and can be retried.
         matches!(self, Self::Io { action, .. } if action.starts_with("sync"))
             && !self.is_out_of_files()
             && !self.is_missing()
     }
 }
 
-/// Names the action and the file of an `io::Error`.
+/// Adds the action and the path to an `io::Error`.
 pub(crate) trait Context<T> {
     fn context(self, action: &'static str, path: &Path) -> Result<T, StorageError>;
 }

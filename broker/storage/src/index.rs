@@ -1,13 +1,13 @@
-//! The sparse indexes of a segment: sorted entries of fixed size, in Kafka's bytes.
+//! The sparse indexes of a segment: sorted fixed-size entries in Kafka's format.
 //!
 //! | file | entry |
 //! |---|---|
 //! | `.index` | 4 bytes relative offset of a batch's last record, 4 bytes position of the batch |
 //! | `.timeindex` | 8 bytes largest timestamp so far, 4 bytes relative offset of the last record of its batch |
 //!
-//! The newest entries wait in memory until [`TAIL_ENTRIES_MAX`] of them are written at once; after a crash the recovery
-//! of the segment makes them again. Lookups read the file by `pread`, so an idle index holds no memory. The lock inside
-//! guards that memory only and is never held during IO.
+//! New entries are buffered in memory and written in groups of [`TAIL_ENTRIES_MAX`]. After a crash, segment recovery rebuilds
+//! them. Lookups read the file with `pread`, so an idle index uses no memory. The internal lock only guards the buffer and is
+//! never held during I/O.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -15,27 +15,27 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
 
-/// Entries that may wait in memory.
+/// Maximum number of entries buffered in memory.
 const TAIL_ENTRIES_MAX: usize = 128;
-/// Entries read at once at the end of a search in the file.
+/// A binary search reads the last this many candidate entries in one block.
 const BLOCK_ENTRIES: u32 = 256;
 
 /// One entry of an index.
 pub(crate) trait Entry: Copy + std::fmt::Debug + Send + Sync {
     /// Bytes on disk.
     const SIZE: usize;
-    /// Ending of the file's name.
+    /// The file name extension.
     const EXTENSION: &'static str;
     fn decode(bytes: &[u8]) -> Option<Self>;
     fn encode(&self, out: &mut Vec<u8>);
-    /// Whether it may stand after `before`.
+    /// Returns whether this entry may come after `before`.
     fn follows(&self, before: &Self) -> bool;
 }
 
-/// Where a batch stands in the segment.
+/// The position of a batch in the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
-    /// Of the last record of the batch.
+    /// The relative offset of the batch's last record.
     pub(crate) relative_offset: u32,
     pub(crate) position: u32,
 }
@@ -60,7 +60,7 @@ impl Entry for OffsetEntry {
     }
 }
 
-/// No record before `relative_offset` is younger than `timestamp`.
+/// No record before `relative_offset` has a timestamp greater than `timestamp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
@@ -97,9 +97,9 @@ pub(crate) struct Index<E> {
 
 #[derive(Debug)]
 struct Tail<E> {
-    /// Entries in the file.
+    /// The number of entries in the file.
     written: u32,
-    /// The ones after those.
+    /// The entries that are not written yet.
     entries: Vec<E>,
 }
 
@@ -111,7 +111,7 @@ impl<E: Entry> Index<E> {
         Self::new(path, file, size)
     }
 
-    /// An index of `size` bytes that was seen in its folder. It is not touched before it is used.
+    /// Opens an index of `size` bytes from a directory listing. The file is not accessed until it is used.
     pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Listed).context("open index", &path)?;
         Self::new(path, file, size)
@@ -133,13 +133,13 @@ impl<E: Entry> Index<E> {
         self.write_tail().entries.push(entry);
     }
 
-    /// Writes the waiting entries once there are [`TAIL_ENTRIES_MAX`].
+    /// Writes the buffered entries once there are [`TAIL_ENTRIES_MAX`] of them.
     pub(crate) fn write_if_full(&self) -> Result<(), StorageError> {
         let is_full = self.read_tail().entries.len() >= TAIL_ENTRIES_MAX;
         if is_full { self.write() } else { Ok(()) }
     }
 
-    /// Writes the waiting entries to the file.
+    /// Writes the buffered entries to the file.
     pub(crate) fn write(&self) -> Result<(), StorageError> {
         let (position, bytes, count) = {
             let tail = self.read_tail();
@@ -158,41 +158,41 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Writes what waits, cuts what lies beyond, and makes the file durable.
+    /// Writes the buffered entries, truncates any excess bytes, and syncs the file.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.write()?;
         self.cut_excess()?;
         self.sync_written()
     }
 
-    /// Cuts off what a write that failed may have left.
+    /// Truncates any bytes that a failed write left after the last entry.
     pub(crate) fn cut_excess(&self) -> Result<(), StorageError> {
         let length = u64::from(self.read_tail().written) * E::SIZE as u64;
         if self.file.len().context("measure index", &self.path)? != length {
-            self.file.set_len(length).context("cut index", &self.path)?;
+            self.file.set_len(length).context("truncate index", &self.path)?;
         }
         Ok(())
     }
 
-    /// Makes durable what is in the file, while others may go on writing.
+    /// Syncs the entries that are already in the file. Concurrent writes are allowed.
     pub(crate) fn sync_written(&self) -> Result<(), StorageError> {
         self.file.sync().context("sync index", &self.path)
     }
 
-    /// Removes every entry from the first one that fails `keep`, which holds for a prefix of the entries.
+    /// Truncates the index at the first entry that fails `keep`. `keep` must be true for a prefix of the entries only.
     pub(crate) fn truncate(&self, keep: impl Fn(&E) -> bool) -> Result<(), StorageError> {
         self.write_tail().entries.retain(&keep);
-        let kept = self.prefix_len(&keep)?;
-        self.cut_to(kept)
+        let retained = self.prefix_len(&keep)?;
+        self.cut_to(retained)
     }
 
-    /// Keeps the entries for which `keep`, up to the first that does not follow the one before, and yields the last of
-    /// them. For a file that a crash may have torn: a search would be led astray.
+    /// Truncates the index at the first entry that fails `keep` or is out of order, and returns the last remaining entry. Use it
+    /// after a crash, when the file may be damaged and a binary search would be unreliable.
     pub(crate) fn keep_sound(&self, keep: impl Fn(&E) -> bool) -> Result<Option<E>, StorageError> {
         let written = self.read_tail().written;
-        let (mut kept, mut last): (u32, Option<E>) = (0, None);
-        'blocks: while kept < written {
-            let block = self.read(kept, BLOCK_ENTRIES.min(written - kept))?;
+        let (mut retained, mut last): (u32, Option<E>) = (0, None);
+        'blocks: while retained < written {
+            let block = self.read(retained, BLOCK_ENTRIES.min(written - retained))?;
             if block.is_empty() {
                 break;
             }
@@ -200,18 +200,18 @@ impl<E: Entry> Index<E> {
                 if !keep(&entry) || last.is_some_and(|last| !entry.follows(&last)) {
                     break 'blocks;
                 }
-                (kept, last) = (kept + 1, Some(entry));
+                (retained, last) = (retained + 1, Some(entry));
             }
         }
-        self.cut_to(kept)?;
+        self.cut_to(retained)?;
         Ok(last)
     }
 
-    /// Truncates the file to `kept` entries.
-    fn cut_to(&self, kept: u32) -> Result<(), StorageError> {
-        if self.read_tail().written > kept {
-            self.file.set_len(u64::from(kept) * E::SIZE as u64).context("cut index", &self.path)?;
-            self.write_tail().written = kept;
+    /// Truncates the file to the given number of entries.
+    fn cut_to(&self, retained: u32) -> Result<(), StorageError> {
+        if self.read_tail().written > retained {
+            self.file.set_len(u64::from(retained) * E::SIZE as u64).context("truncate index", &self.path)?;
+            self.write_tail().written = retained;
         }
         Ok(())
     }
@@ -220,7 +220,7 @@ impl<E: Entry> Index<E> {
         self.last_where(|_| true)
     }
 
-    /// The last entry for which `matches`, which holds for a prefix of the entries.
+    /// Returns the last entry that satisfies `matches`. `matches` must be true for a prefix of the entries only.
     pub(crate) fn last_where(&self, matches: impl Fn(&E) -> bool) -> Result<Option<E>, StorageError> {
         {
             let tail = self.read_tail();
@@ -235,10 +235,10 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// How many entries of the file `matches` holds for.
+    /// Returns the number of entries in the file that satisfy `matches`.
     fn prefix_len(&self, matches: &impl Fn(&E) -> bool) -> Result<u32, StorageError> {
         let (mut low, mut high) = (0, self.read_tail().written);
-        // Searches look near the end far more often than anywhere else.
+        // Most lookups are near the end, so probe there first.
         if high > BLOCK_ENTRIES {
             let probe = high - BLOCK_ENTRIES;
             if self.matches_at(probe, matches)? { low = probe + 1 } else { high = probe }

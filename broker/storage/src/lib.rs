@@ -1,12 +1,12 @@
-//! Logs on disk in Kafka's segment format, and the small files that stand beside them.
+//! On-disk logs in Kafka's segment format, and the small metadata files next to them.
 //!
-//! A [`Log`] is a folder of segments: one replica of a partition, or the metadata log of the quorum. [`dir`] reads and
-//! writes what a log directory holds beside logs. Everything is synchronous and goes through a [`Disk`]: [`FsDisk`] for
-//! a broker, [`MemDisk`] for tests and the simulation, which can lose unsynced writes.
+//! A [`Log`] is a directory of segments: one replica of a partition, or the metadata log of the quorum. [`dir`] reads and writes
+//! the other files of a log directory. All calls are synchronous and go through a [`Disk`]. A broker uses [`FsDisk`]. Tests and
+//! the simulation use [`MemDisk`], which can lose unsynced writes.
 //!
-//! Invariants: a reader never waits for an append; it sees an immutable list of segments and atomic ends. A change that fails is
-//! undone or closes the log. Flushed records survive a crash of the machine, and all appended records survive a crash of the
-//! process. Bytes from the disk never cause a panic.
+//! Invariants: a reader never waits for an append, because it uses an immutable list of segments and atomic end positions. A
+//! failed change is either undone or closes the log. Flushed records survive a machine crash, and all appended records survive a
+//! process crash. Bytes from the disk never cause a panic.
 
 pub mod dir;
 pub mod disk;

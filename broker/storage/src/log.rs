@@ -1,10 +1,10 @@
-//! A log: the segments of one replica in one folder, appended at one end, read anywhere, deleted at the other end.
+//! A log: the segments of one replica in one directory. Records are appended at the end and deleted from the start.
 //!
-//! | call | who | blocks on |
+//! | call | caller | blocks on |
 //! |---|---|---|
-//! | [`Log::append`], [`Log::truncate_to`], [`Log::delete_old`] ... | the one owner of the replica, under its lock | each other |
-//! | [`Log::read`], [`Log::offset_for_timestamp`], offsets, epochs | anyone | nothing but the disk |
-//! | [`Log::flush`], [`Log::checkpoint`] | anyone; the metadata log before every acknowledgement | the disk |
+//! | [`Log::append`], [`Log::truncate_to`], [`Log::delete_old`] ... | the replica's owner, under its lock | each other |
+//! | [`Log::read`], [`Log::offset_for_timestamp`], offsets, epochs | any thread | only the disk |
+//! | [`Log::flush`], [`Log::checkpoint`] | any thread; the metadata log before every acknowledgement | the disk |
 //!
 //! The caller assigns offsets: it passes each batch with its base offset and leader epoch ([`Placed`]). The log derives
 //! everything else from the batches: the sparse indexes, the aborted index, the leader epochs and the producer state.
@@ -59,22 +59,22 @@ pub use read::{ReadLimits, TimestampedOffset};
 pub use retain::Retention;
 pub use summary::{SegmentSummary, SegmentTimes};
 
-/// How a log is cut into segments.
+/// The segment settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogConfig {
     /// `segment.bytes`: a segment is rolled before it grows beyond this.
     pub segment_bytes: u32,
     /// `segment.ms`: a segment is rolled when its first record is older than this.
     pub segment_age_ms_max: i64,
-    /// `index.interval.bytes`: distance of index entries.
+    /// `index.interval.bytes`: the number of log bytes between index entries.
     pub index_interval_bytes: u32,
     /// `segment.index.bytes`: a segment is rolled when an index would grow beyond this.
     pub index_bytes_max: u32,
-    /// `segment.jitter.ms`: how much earlier a segment may be rolled for its age, so that not all are at once.
+    /// `segment.jitter.ms`: the most by which an age-based roll may come early, so that logs do not all roll at once.
     pub segment_jitter_ms: i64,
-    /// `preallocate`: a new segment's file has its full size at once.
+    /// `preallocate`: a new segment file is created at its full size.
     pub preallocate: bool,
-    /// `file.delete.delay.ms`: how long files of deleted segments stay as `.deleted`; not at all where it is zero.
+    /// `file.delete.delay.ms`: how long the files of deleted segments remain as `.deleted`. Zero removes them immediately.
     pub file_delete_delay_ms: i64,
 }
 
@@ -92,43 +92,43 @@ impl Default for LogConfig {
     }
 }
 
-/// What is known about a log before it is opened.
+/// The information that [`Log::open`] needs about the log's previous state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Opening {
-    /// The last stop was in order: everything on disk is whole, only the end is looked up.
+    /// The last shutdown was clean, so the files are intact and only the log end must be looked up.
     pub clean: bool,
-    /// What [`Log::recovery_point`] said last before the crash; absent means that nothing is known to be durable.
+    /// The last [`Log::recovery_point`] before the crash. `None` means that nothing is known to be durable.
     pub recovery_point: Option<Offset>,
     /// Records below this offset were deleted. It is also the base of a log that has no segment yet.
     pub start_offset: Option<Offset>,
-    /// The clock, for `segment.ms`.
+    /// The current time, for `segment.ms`.
     pub now: Timestamp,
-    /// The owner never left more than one batch unsynced, and no gap between offsets: whole batches after a damaged one
-    /// are then no trace of a crash, and opening fails instead of cutting them off.
+    /// The owner never left more than one batch unsynced, and left no gaps between offsets. A crash then cannot explain valid
+    /// batches after a damaged one, so opening fails instead of truncating them.
     pub one_unsynced_batch: bool,
-    /// From here on the owner left more unsynced all the same, in one segment.
+    /// An exception to `one_unsynced_batch`: from this offset on, several batches in one segment may be unsynced.
     pub unsynced_from: Option<Offset>,
-    /// A gap between two segments beyond the recovery point is no sign of a loss: the log was compacted, or Apache Kafka
-    /// copied it from a compacted one. Without this, recovery truncates the log at such a gap.
+    /// A gap between two segments after the recovery point does not mean data loss, because the log was compacted or Apache Kafka
+    /// copied it from a compacted one. If this is false, recovery truncates the log at such a gap.
     pub may_have_gaps: bool,
-    /// The same holds for a gap that begins below this offset, up to which the cleaner has written and synced the log.
+    /// The offset up to which the cleaner has written and synced the log. A gap that starts below it is also allowed.
     pub cleaned_to: Option<Offset>,
-    /// [`Log::size_bytes`] at the clean shutdown. Without it, or with another size, the end of the log is looked up.
+    /// [`Log::size_bytes`] at the clean shutdown. If it is missing or differs from the actual size, the log end is looked up.
     pub size_bytes: Option<u64>,
-    /// Derives the whole aborted index from the transaction markers again.
+    /// Rebuilds the whole aborted index from the transaction markers.
     pub rebuilds_aborted_index: bool,
     /// The machine has not lost power since the last recovery, so only the last write can be partial.
     pub has_kept_writes: bool,
 }
 
-/// A batch and where it goes. The stamp is written in place of the batch's own first 16 bytes.
+/// A batch with its assigned offset and leader epoch, which replace the batch's first 16 bytes when it is written.
 #[derive(Debug, Clone, Copy)]
 pub struct Placed<'a> {
-    /// Whole, with a valid CRC.
+    /// A complete batch with a valid CRC.
     pub batch: &'a RecordBatch,
-    /// At or after the log end offset.
+    /// Must be at or after the log end offset.
     pub base_offset: Offset,
-    /// Never lower than that of the batch before.
+    /// Must not be lower than the epoch of the previous batch.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -139,16 +139,16 @@ pub struct Appended {
     pub end_offset: Offset,
 }
 
-/// A truncation by recovery.
+/// A truncation that recovery performed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
     /// The last segment that remains.
     pub path: PathBuf,
-    /// Its remaining bytes.
+    /// The remaining size of that segment, in bytes.
     pub position: u64,
     /// The bytes that were removed from this segment and the later ones.
     pub bytes: u64,
-    /// The damage.
+    /// A description of the damage.
     pub reason: String,
     /// The files that hold the removed bytes.
     pub side_files: Vec<PathBuf>,
@@ -159,18 +159,18 @@ pub struct Repair {
 pub struct Log {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    /// By base offset, never empty; the last one is appended to.
+    /// Sorted by base offset and never empty. The last one is the active segment.
     segments: ArcSwap<Vec<Arc<Segment>>>,
     start_offset: AtomicI64,
-    /// The records below are durable.
+    /// The records below this offset are durable.
     durable_end: AtomicI64,
-    /// So are the indexes and epochs below.
+    /// The records, indexes and epochs below this offset are durable.
     recovery_point: AtomicI64,
-    /// How often the end moved back.
+    /// The number of truncations of the log end.
     truncations: AtomicU64,
     /// Ascending in epoch and offset.
     epochs: ArcSwap<Vec<EpochStart>>,
-    /// How often names were added or removed, and how many of those changes are durable.
+    /// Counts the file creations and removals in the directory. `names_synced` counts how many of them are durable.
     names_changed: AtomicU64,
     names_synced: AtomicU64,
     epochs_changed: AtomicU64,
@@ -186,16 +186,16 @@ pub struct Log {
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
     is_closed: AtomicBool,
-    /// The folder's name may belong to another log by now. Set under the lock of `writer`.
+    /// Set when the directory name may have been reused by another log. It is set under the `writer` lock.
     is_retired: AtomicBool,
     writer: Mutex<Writer>,
 }
 
-/// What only appends know.
+/// The state that only writers use.
 #[derive(Debug)]
 struct Writer {
     config: LogConfig,
-    /// Nothing was appended yet: whose log it is becomes durable before.
+    /// Nothing was appended yet. The topic id must be synced before the first append.
     is_unused: bool,
     /// The state of the active segment. After a clean shutdown it is looked up before the first append.
     indexer: Option<Indexer>,
@@ -203,31 +203,31 @@ struct Writer {
     transactions: Option<OpenTransactions>,
     /// When the active segment was created or opened.
     opened: Timestamp,
-    /// The file of the leader epochs differs from memory, and must be written before the next append.
+    /// The leader epoch checkpoint differs from memory, and must be written before the next append.
     has_stale_epochs: bool,
 }
 
 impl Log {
-    /// Opens the log in `folder`, makes it where there is none, and repairs it after a crash: segments that may hold
-    /// unsynced bytes are read, everything from the first damaged batch on moves to side files, and the indexes are rebuilt.
+    /// Opens the log in a directory, or creates it. After a crash it recovers the log: segments that may hold unsynced bytes are
+    /// read, everything from the first damaged batch on moves to side files, and the indexes are rebuilt.
     ///
     /// # Errors
-    /// Of the disk. Damaged bytes are no error, but for `Corrupt` with [`Opening::one_unsynced_batch`].
+    /// Disk errors. Damaged data is repaired, except that it can cause `Corrupt` with [`Opening::one_unsynced_batch`].
     pub fn open(
         disk: Arc<dyn Disk>,
-        folder: &Path,
+        dir: &Path,
         config: LogConfig,
-        opening: Opening,
+        options: Opening,
     ) -> Result<Self, StorageError> {
-        open::open(disk, folder, config, opening)
+        open::open(disk, dir, config, options)
     }
 
-    /// The folder the log was opened in.
+    /// Returns the directory in which the log was opened.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// What was cut off when the log was opened.
+    /// Returns the truncation that recovery performed when the log was opened, if any.
     pub fn repair(&self) -> Option<&Repair> {
         self.repair.as_ref()
     }
@@ -242,7 +242,7 @@ impl Log {
         self.segments.load().last().map_or(Offset(0), |segment| segment.end().offset)
     }
 
-    /// Where the segment begins that is appended to.
+    /// Returns the base offset of the active segment.
     pub fn active_base_offset(&self) -> Offset {
         self.segments.load().last().map_or(Offset(0), |segment| segment.base_offset)
     }
@@ -260,7 +260,7 @@ impl Log {
         self.scanned_bytes
     }
 
-    /// Bytes of all segments, indexes not counted.
+    /// Returns the total size of all segments, excluding indexes.
     pub fn size_bytes(&self) -> u64 {
         self.segments.load().iter().map(|segment| u64::from(segment.end().position)).sum()
     }
@@ -275,7 +275,7 @@ impl Log {
         self.writer.try_lock().is_err()
     }
 
-    /// Changes the configuration for appends to come.
+    /// Changes the configuration for future appends.
     pub fn set_config(&self, config: LogConfig) {
         self.lock().config = config;
     }
@@ -312,7 +312,7 @@ impl Log {
         change().inspect_err(|_| self.is_closed.store(true, Ordering::Release))
     }
 
-    /// Every change begins here.
+    /// Takes the writer lock and checks that the log is open. Every change starts with this call.
     fn lock_to_change(&self) -> Result<MutexGuard<'_, Writer>, StorageError> {
         let writer = self.lock();
         self.check_open().map(|()| writer)

@@ -19,7 +19,7 @@ pub(crate) const EXTENSION: &str = "snapshot";
 const VERSION: i16 = 1;
 const ENTRY_BYTES: usize = 46;
 
-/// What a snapshot keeps of a producer: its last batch, and its open transaction.
+/// A producer's entry in a snapshot: its last batch and its open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerEntry {
     /// The producer.
@@ -32,7 +32,7 @@ pub struct ProducerEntry {
     pub last_offset: Offset,
     /// Distance from the first to the last record of the last batch.
     pub offset_delta: i32,
-    /// Of the last batch.
+    /// Timestamp of the last batch.
     pub timestamp: Timestamp,
     /// Epoch of the coordinator that wrote the last transaction marker, -1 without one.
     pub coordinator_epoch: i32,
@@ -42,11 +42,11 @@ pub struct ProducerEntry {
 
 /// The producer state of a log. The owner of the log implements it, and only the log updates it. `()` keeps no state.
 pub trait ProducerState {
-    /// The entries of a snapshot. `None` if the owner wants no snapshots.
+    /// Returns the entries to write to a snapshot, or `None` to write no snapshot.
     fn snapshot(&self) -> Option<Vec<ProducerEntry>>;
     /// Begins a replay with a snapshot.
     fn restore(&mut self, entries: Vec<ProducerEntry>);
-    /// Applies the next batch. The header has the offsets of the log.
+    /// Applies the next batch. The header contains the offsets assigned in the log.
     fn apply(&mut self, header: &BatchHeader, marker: Option<Marker>);
 }
 
@@ -60,7 +60,7 @@ impl ProducerState for () {
     fn apply(&mut self, _: &BatchHeader, _: Option<Marker>) {}
 }
 
-/// The entries of the last snapshot, which batches do not change.
+/// A fixed list of snapshot entries, which ignores batches.
 impl ProducerState for Vec<ProducerEntry> {
     fn snapshot(&self) -> Option<Self> {
         Some(self.clone())

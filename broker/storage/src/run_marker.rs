@@ -1,22 +1,21 @@
-//! The mark of a run of the broker, `.milena_run`: one line of words.
+//! The run marker file, `.milena_run`, which describes the broker's current run in one line of space-separated fields.
 //!
-//! | word | contents |
+//! | field | contents |
 //! |---|---|
-//! | 1 | the run of the machine (its boot id) |
-//! | 2 | the epoch under which the broker is registered; while it registers, the one before that, or -1 |
-//! | 3 | while the broker registers, the incarnation id that it registers with, else `-` |
-//! | 4 | the identity of `meta.properties`, which a copy of the directory does not share; `-` where the disk has none |
-//! | 5 | the identity of the mounted file system, which a snapshot of the volume does not share; `-` where the disk has none |
+//! | 1 | the machine's boot id |
+//! | 2 | the broker epoch; during registration, the previous epoch or -1 |
+//! | 3 | during registration, the incarnation id; otherwise `-` |
+//! | 4 | the file id of `meta.properties`, which differs in a copy of the directory; `-` if unavailable |
+//! | 5 | the mount id of the file system, which differs in a snapshot of the volume; `-` if unavailable |
 //! | 6 | `power-loss` from the first start after a power loss until every log is recovered, else `-` |
-//! | 7 | the CRC-32C of the other words, because a power loss can leave parts of two marks |
+//! | 7 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
-//! A process that is killed leaves everything that it wrote, synced or not, to its successor on the same machine. After the
-//! end of the machine, in a directory that was copied back, and on a volume that was mounted anew, something may be missing:
-//! such a mark does not count.
-//! Marks of version 0.1.0 end after the second or third word.
+//! If the process is killed, the next process on the same machine sees all its writes, synced or not. Writes may be missing after
+//! a reboot, in a directory that was restored from a copy, and on a remounted volume. In those cases the marker is not valid.
+//! Markers written by version 0.1.0 end after the second or third field.
 //!
-//! The first mark of a directory is durable, so that a later start can say that the machine has ended: a log that was made and
-//! never written to may then be missing ([`machine_has_ended`]).
+//! The first marker of a directory is written durably, so that a later start can detect a reboot ([`machine_has_ended`]). After a
+//! reboot, a log that was created but never written to may be missing.
 
 use std::path::Path;
 
@@ -28,24 +27,24 @@ use crate::disk::{Disk, Open};
 use crate::error::{Context, StorageError};
 
 const RUN: &str = ".milena_run";
-/// The name of a revoked mark. It means nothing beside a newer one.
+/// The file name of a revoked marker. It is ignored if a newer marker exists.
 const REVOKED: &str = ".milena_run.revoked";
 const POWER_LOSS: &str = "power-loss";
-/// Spaces pad the mark to this size, so that the next one fits in its place and in one sector.
+/// The marker is padded with spaces to this size, so that it fits in one sector and can be overwritten in place.
 const MARK_BYTES: usize = 256;
-/// A word that says nothing.
+/// The placeholder for an empty field.
 const NOTHING: &str = "-";
 
-/// What the mark says.
+/// The broker's registration state, as stored in the run marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
-    /// The epoch under which the broker is registered; while it registers, the one before that, or -1.
+    /// The broker epoch. During registration it is the previous epoch, or -1.
     pub broker_epoch: i64,
-    /// While the broker registers, the incarnation id that it registers with.
+    /// The incarnation id, set only during registration.
     pub registers_as: Option<Uuid>,
 }
 
-/// The words of the file.
+/// The parsed fields of the marker file.
 struct Mark<'a> {
     boot_id: &'a str,
     run: Run,
@@ -72,48 +71,48 @@ impl<'a> Mark<'a> {
         Some(Self { boot_id, run: Run { broker_epoch, registers_as }, file_id, mount_id, has_power_loss })
     }
 
-    fn is_in_copy(&self, disk: &dyn Disk, folder: &Path) -> bool {
-        self.file_id.is_some_and(|id| id != file_id(disk, folder))
+    fn is_in_copy(&self, disk: &dyn Disk, dir: &Path) -> bool {
+        self.file_id.is_some_and(|id| id != file_id(disk, dir))
     }
 
     fn is_of_this_boot(&self, disk: &dyn Disk) -> bool {
         disk.boot_id().is_some_and(|present| present == self.boot_id)
     }
 
-    fn is_on_other_mount(&self, disk: &dyn Disk, folder: &Path) -> bool {
-        self.mount_id.is_some_and(|id| id != mount_id(disk, folder))
+    fn is_on_other_mount(&self, disk: &dyn Disk, dir: &Path) -> bool {
+        self.mount_id.is_some_and(|id| id != mount_id(disk, dir))
     }
 }
 
 impl Run {
-    /// The run before this one, if the directory still has everything that it wrote.
-    pub fn read(disk: &dyn Disk, folder: &Path) -> Option<Self> {
-        let contents = disk.read(&folder.join(RUN)).ok()?;
-        let mark = Mark::parse(&contents)?;
-        let is_in_place = !mark.is_in_copy(disk, folder) && !mark.is_on_other_mount(disk, folder);
-        (is_in_place && mark.is_of_this_boot(disk)).then_some(mark.run)
+    /// Returns the marker of the previous run, if the directory is known to contain all writes of that run.
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Option<Self> {
+        let contents = disk.read(&dir.join(RUN)).ok()?;
+        let marker = Mark::parse(&contents)?;
+        let is_in_place = !marker.is_in_copy(disk, dir) && !marker.is_on_other_mount(disk, dir);
+        (is_in_place && marker.is_of_this_boot(disk)).then_some(marker.run)
     }
 
-    /// [`Run::write_as`] for a directory whose logs are recovered.
+    /// Like [`Run::write_as`], for a directory whose logs are all recovered.
     ///
     /// # Errors
-    /// As there.
-    pub fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        self.write_as(disk, folder, false)
+    /// The same as [`Run::write_as`].
+    pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        self.write_as(disk, dir, false)
     }
 
-    /// Writes the mark. An existing one is overwritten in place, which needs no space on a full disk.
+    /// Writes the marker. An existing one is overwritten in place, which also works on a full disk.
     ///
     /// # Errors
-    /// Disk errors. The file may then hold the mark of an earlier run, or parts of both.
-    pub fn write_as(self, disk: &dyn Disk, folder: &Path, has_power_loss: bool) -> Result<(), StorageError> {
+    /// Disk errors. The file may then contain the marker of an earlier run, or a mix of both.
+    pub fn write_as(self, disk: &dyn Disk, dir: &Path, has_power_loss: bool) -> Result<(), StorageError> {
         let Some(boot_id) = disk.boot_id() else { return Ok(()) };
         let incarnation = self.registers_as.map_or_else(|| NOTHING.to_owned(), |id| id.to_string());
-        let (file, mount) = (file_id(disk, folder), mount_id(disk, folder));
+        let (file, mount) = (file_id(disk, dir), mount_id(disk, dir));
         let power_loss = if has_power_loss { POWER_LOSS } else { NOTHING };
         let words = format!("{boot_id} {} {incarnation} {file} {mount} {power_loss}", self.broker_epoch);
         let line = format!("{:<width$}\n", format!("{words} {}", crc(&words)), width = MARK_BYTES - 1);
-        let path = folder.join(RUN);
+        let path = dir.join(RUN);
         let overwrite = || {
             let file = disk.open(&path, Open::Existing)?;
             file.write_all_at(&[line.as_bytes()], 0)?;
@@ -122,70 +121,70 @@ impl Run {
         overwrite().or_else(|_| disk.replace(&path, line.as_bytes(), true))
     }
 
-    /// Makes the mark invalid, because something that was written may be missing. The next start treats that as a power loss.
+    /// Invalidates the marker, because some writes may be missing. The next start treats this as a power loss.
     ///
     /// # Errors
     /// Disk errors.
-    pub fn revoke(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
-        let path = folder.join(RUN);
+    pub fn revoke(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        let path = dir.join(RUN);
         // A rename needs no file descriptor, and a truncation needs no space.
         let empty = |_| disk.open(&path, Open::Existing)?.set_len(0);
-        match disk.rename(&path, &folder.join(REVOKED)) {
+        match disk.rename(&path, &dir.join(REVOKED)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             renamed => renamed.or_else(empty).context("revoke", &path),
         }
     }
 }
 
-/// The contents of the mark. A revoked one has none.
-fn read_contents(disk: &dyn Disk, folder: &Path) -> Result<Option<Vec<u8>>, StorageError> {
-    match read_optional(disk, &folder.join(RUN))? {
-        None => Ok(read_optional(disk, &folder.join(REVOKED))?.map(|_| Vec::new())),
+/// Returns the contents of the marker file. A revoked marker reads as empty.
+fn read_contents(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+    match read_optional(disk, &dir.join(RUN))? {
+        None => Ok(read_optional(disk, &dir.join(REVOKED))?.map(|_| Vec::new())),
         contents => Ok(contents),
     }
 }
 
-/// Whether the machine has ended since the directory was marked.
+/// Returns whether the machine has rebooted since the marker was written. A damaged or revoked marker counts as a reboot.
 ///
 /// # Errors
 /// Disk errors.
-pub fn machine_has_ended(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
-    let Some(contents) = read_contents(disk, folder)? else { return Ok(false) };
-    let has_ended = |mark: Mark<'_>| {
-        !mark.is_in_copy(disk, folder) && disk.boot_id().is_some_and(|present| present != mark.boot_id)
+pub fn machine_has_ended(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let Some(contents) = read_contents(disk, dir)? else { return Ok(false) };
+    let has_rebooted = |marker: Mark<'_>| {
+        !marker.is_in_copy(disk, dir) && disk.boot_id().is_some_and(|present| present != marker.boot_id)
     };
-    // The end of the machine, or a revocation, leaves a mark without its words.
-    Ok(Mark::parse(&contents).is_none_or(has_ended))
+    // A power loss or a revocation leaves a marker that cannot be parsed.
+    Ok(Mark::parse(&contents).is_none_or(has_rebooted))
 }
 
 /// Whether the last run may have left logs that are not recovered yet from an earlier power loss.
 ///
 /// # Errors
 /// Disk errors.
-pub fn has_earlier_power_loss(disk: &dyn Disk, folder: &Path) -> Result<bool, StorageError> {
-    let contents = read_contents(disk, folder)?;
-    Ok(contents.is_some_and(|contents| Mark::parse(&contents).is_none_or(|mark| mark.has_power_loss)))
+pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let contents = read_contents(disk, dir)?;
+    Ok(contents.is_some_and(|contents| Mark::parse(&contents).is_none_or(|marker| marker.has_power_loss)))
 }
 
-/// Whether the directory may be a snapshot of a running broker: its run has no orderly end, and its volume was mounted anew while
-/// the machine ran on. To be asked before the mark of the end is taken.
-pub fn may_be_snapshot(disk: &dyn Disk, folder: &Path) -> bool {
-    let Ok(contents) = disk.read(&folder.join(RUN)) else { return false };
-    let is_remounted = |mark: Mark<'_>| mark.is_of_this_boot(disk) && mark.is_on_other_mount(disk, folder);
+/// Returns whether the directory may be a snapshot of a running broker: there was no clean shutdown, and the volume was remounted
+/// without a reboot. Call this before the clean shutdown marker is removed.
+pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> bool {
+    let Ok(contents) = disk.read(&dir.join(RUN)) else { return false };
+    let is_remounted = |marker: Mark<'_>| marker.is_of_this_boot(disk) && marker.is_on_other_mount(disk, dir);
     Mark::parse(&contents).is_some_and(is_remounted)
-        && [CLEAN_SHUTDOWN, PARTIAL_SHUTDOWN].iter().all(|name| disk.read(&folder.join(name)).is_err())
+        && [CLEAN_SHUTDOWN, PARTIAL_SHUTDOWN].iter().all(|name| disk.read(&dir.join(name)).is_err())
 }
 
 fn crc(words: &str) -> String {
     format!("{:08x}", checksum(CrcAlgorithm::Crc32Iscsi, words.as_bytes()))
 }
 
-fn mount_id(disk: &dyn Disk, folder: &Path) -> String {
-    disk.mount_id(folder).unwrap_or_else(|| NOTHING.to_owned())
+fn mount_id(disk: &dyn Disk, dir: &Path) -> String {
+    disk.mount_id(dir).unwrap_or_else(|| NOTHING.to_owned())
 }
 
-fn file_id(disk: &dyn Disk, folder: &Path) -> String {
-    disk.file_id(&folder.join(META_PROPERTIES)).unwrap_or_else(|| NOTHING.to_owned())
+fn file_id(disk: &dyn Disk, dir: &Path) -> String {
+    disk.file_id(&dir.join(META_PROPERTIES)).unwrap_or_else(|| NOTHING.to_owned())
 }
 
 #[cfg(test)]
@@ -206,42 +205,42 @@ mod tests {
     #[test]
     fn mark_is_overwritten_if_the_disk_has_no_space_for_a_new_file() {
         const NO_SPACE: i32 = 28;
-        let (disk, folder) = (mk_disk(), Path::new(FOLDER));
-        Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, folder).unwrap();
+        let (disk, dir) = (mk_disk(), Path::new(FOLDER));
+        Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, dir).unwrap();
         disk.refuse(crate::Call::Rename, Some(NO_SPACE));
         let registered = Run { broker_epoch: 8, registers_as: None };
-        registered.write(&disk, folder).unwrap();
+        registered.write(&disk, dir).unwrap();
         assert_eq!(read(&disk), Some(registered));
         let after_power_loss = disk.crash(Survival::None);
-        assert_eq!(after_power_loss.read(&folder.join(RUN)).unwrap().len(), MARK_BYTES, "it keeps its space");
+        assert_eq!(after_power_loss.read(&dir.join(RUN)).unwrap().len(), MARK_BYTES, "the file keeps its size");
     }
 
     #[test]
     fn mark_tells_the_next_start_of_a_power_loss() {
-        let (disk, folder) = (mk_disk(), Path::new(FOLDER));
-        assert!(!has_earlier_power_loss(&disk, folder).unwrap());
+        let (disk, dir) = (mk_disk(), Path::new(FOLDER));
+        assert!(!has_earlier_power_loss(&disk, dir).unwrap());
         let run = Run { broker_epoch: 7, registers_as: None };
         for has_power_loss in [true, false] {
-            run.write_as(&disk, folder, has_power_loss).unwrap();
-            assert_eq!(has_earlier_power_loss(&disk, folder).unwrap(), has_power_loss);
+            run.write_as(&disk, dir, has_power_loss).unwrap();
+            assert_eq!(has_earlier_power_loss(&disk, dir).unwrap(), has_power_loss);
             assert_eq!(read(&disk), Some(run));
         }
-        Run::revoke(&disk, folder).unwrap();
-        assert!(read(&disk).is_none() && machine_has_ended(&disk, folder).unwrap());
+        Run::revoke(&disk, dir).unwrap();
+        assert!(read(&disk).is_none() && machine_has_ended(&disk, dir).unwrap());
     }
 
     #[test]
     fn power_loss_is_recognised_whatever_it_leaves_of_an_overwritten_mark() {
-        let folder = Path::new(FOLDER);
+        let dir = Path::new(FOLDER);
         for is_emptied in [false, true] {
             let disk = mk_disk();
-            Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, folder).unwrap();
+            Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, dir).unwrap();
             if is_emptied {
-                disk.replace(&folder.join(RUN), b"", true).unwrap();
+                disk.replace(&dir.join(RUN), b"", true).unwrap();
             }
-            Run { broker_epoch: 8, registers_as: None }.write(&disk, folder).unwrap();
+            Run { broker_epoch: 8, registers_as: None }.write(&disk, dir).unwrap();
             assert!(
-                (0..1_000).all(|seed| machine_has_ended(&disk.crash(Survival::Some(seed)), folder).unwrap())
+                (0..1_000).all(|seed| machine_has_ended(&disk.crash(Survival::Some(seed)), dir).unwrap())
             );
         }
     }
@@ -274,15 +273,15 @@ mod tests {
 
     #[test]
     fn mark_does_not_count_in_a_snapshot_of_the_volume() {
-        let (disk, folder) = (mk_disk(), Path::new(FOLDER));
-        Run { broker_epoch: 7, registers_as: None }.write(&disk, folder).unwrap();
-        assert!(!may_be_snapshot(&disk, folder));
-        disk.mount(folder, Some(&disk.volume(folder)));
+        let (disk, dir) = (mk_disk(), Path::new(FOLDER));
+        Run { broker_epoch: 7, registers_as: None }.write(&disk, dir).unwrap();
+        assert!(!may_be_snapshot(&disk, dir));
+        disk.mount(dir, Some(&disk.volume(dir)));
         assert_eq!(read(&disk), None);
-        assert!(may_be_snapshot(&disk, folder) && !machine_has_ended(&disk, folder).unwrap());
-        assert!(!may_be_snapshot(&disk.crash(Survival::None), folder), "every boot mounts anew");
-        CleanShutdown { broker_epoch: 7 }.write(&disk, folder).unwrap();
-        assert!(!may_be_snapshot(&disk, folder), "a pod that stops in order gets its volume mounted anew");
+        assert!(may_be_snapshot(&disk, dir) && !machine_has_ended(&disk, dir).unwrap());
+        assert!(!may_be_snapshot(&disk.crash(Survival::None), dir), "every boot remounts the volume");
+        CleanShutdown { broker_epoch: 7 }.write(&disk, dir).unwrap();
+        assert!(!may_be_snapshot(&disk, dir), "a pod's volume is remounted after a clean shutdown");
     }
 
     #[test]

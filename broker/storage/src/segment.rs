@@ -1,7 +1,7 @@
 //! One segment of a log: a file of batches, its two sparse indexes and its aborted index, named after the base offset.
 //!
-//! The part that readers may see is one atomic: how many bytes, and which offset follows them. It moves after the
-//! bytes are written, so a reader needs no lock and a write that failed half way is never seen.
+//! One atomic holds the end that is visible to readers: the byte position and the next offset. It advances only after the bytes
+//! are written, so readers need no lock and never see a partial write.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ pub(crate) mod scan;
 pub(crate) use indexer::Indexer;
 use scan::HeaderWalk;
 
-/// The largest timestamp was not looked up yet.
+/// Marks that the largest timestamp has not been loaded yet.
 const TIMESTAMP_UNREAD: i64 = i64::MIN;
 
-/// The files of a segment as its folder lists them; sizes in bytes.
+/// A segment's files as found in the directory listing, with their sizes in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ListedSegment {
     pub(crate) base_offset: Offset,
@@ -35,16 +35,16 @@ pub(crate) struct ListedSegment {
     pub(crate) aborted_index_bytes: Option<u64>,
 }
 
-/// The extensions of a segment's files, in the order of their removal: a crash must not leave batches without their aborted
-/// index. Recovery removes indexes that have no batches.
+/// The extensions of a segment's files, in removal order. The log file is first, because a crash must not leave batches without
+/// their aborted index. Recovery removes indexes that have no log file.
 pub(crate) const EXTENSIONS: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
 
-/// What readers may see of a segment.
+/// The end of a segment, as visible to readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
-    /// Bytes of whole batches.
+    /// The byte position after the last complete batch.
     pub(crate) position: u32,
-    /// The offset that follows the last of them.
+    /// The offset after the last complete batch.
     pub(crate) offset: Offset,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Segment {
     /// Relative end offset in the upper half, end position in the lower.
     end: AtomicU64,
     max_timestamp: AtomicI64,
-    /// Bytes at its beginning that a crash does not make the next start read.
+    /// The position of the last checkpoint. Recovery after a crash does not read the bytes before it.
     checkpointed: AtomicU32,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
@@ -65,35 +65,35 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Creates the files of an empty segment. With a `suffix` their names have it until the caller renames them.
+    /// Creates the files of an empty segment. If `suffix` is given, the file names keep it until the caller renames them.
     pub(crate) fn create(
         disk: &dyn Disk,
-        folder: &Path,
+        dir: &Path,
         base_offset: Offset,
         suffix: Option<&str>,
     ) -> Result<Self, StorageError> {
         let name = |extension| {
-            segment_path(folder, base_offset, extension).with_added_extension(suffix.unwrap_or(""))
+            segment_path(dir, base_offset, extension).with_added_extension(suffix.unwrap_or(""))
         };
         let file = disk.open(&name("log"), Open::Create).context("create segment", &name("log"))?;
         let offsets = Index::open(disk, name(OffsetEntry::EXTENSION))?;
         let times = Index::open(disk, name(TimeEntry::EXTENSION))?;
         let mut segment =
-            Self::new(base_offset, segment_path(folder, base_offset, "log"), file, offsets, times);
+            Self::new(base_offset, segment_path(dir, base_offset, "log"), file, offsets, times);
         if suffix.is_some() {
             segment.aborted = AbortedIndex::empty(name(aborted::EXTENSION));
         }
         Ok(segment)
     }
 
-    /// A segment that was seen in its directory. Its files are not touched before they are used. A missing sparse index is
+    /// Opens a segment from a directory listing. Its files are not accessed until they are used. A missing sparse index is
     /// created empty.
     pub(crate) fn listed(
         disk: &dyn Disk,
-        folder: &Path,
+        dir: &Path,
         listed: &ListedSegment,
     ) -> Result<Self, StorageError> {
-        let name = |extension| segment_path(folder, listed.base_offset, extension);
+        let name = |extension| segment_path(dir, listed.base_offset, extension);
         let file = disk.open(&name("log"), Open::Listed).context("open segment", &name("log"))?;
         let offsets = match listed.index_bytes {
             Some(size) => Index::listed(disk, name(OffsetEntry::EXTENSION), size)?,
@@ -123,7 +123,7 @@ impl Segment {
         Self { base_offset, path, file, end, max_timestamp, checkpointed, offsets, times, aborted }
     }
 
-    /// Prepares a segment that was created with a suffix for the time after the rename of its files.
+    /// Updates the paths of a segment that was created with a suffix, after its files were renamed.
     pub(crate) fn renamed(mut self) -> Self {
         self.aborted.set_path(self.path.with_extension(aborted::EXTENSION));
         self
@@ -146,14 +146,14 @@ impl Segment {
         if known != TIMESTAMP_UNREAD {
             return Ok(Timestamp(known));
         }
-        // A finished segment's last entry of the time index has it. An append in between knows better.
+        // For an inactive segment it is in the last time index entry. If a concurrent append has set it, that value wins.
         let last = self.times.last()?.map_or(-1, |entry| entry.timestamp);
         let unread = (TIMESTAMP_UNREAD, Ordering::AcqRel, Ordering::Acquire);
         let known = self.max_timestamp.compare_exchange(unread.0, last, unread.1, unread.2);
         Ok(Timestamp(known.map_or_else(|newer| newer, |_| last)))
     }
 
-    /// Leaves the largest timestamp to be looked up when it is asked for.
+    /// Marks the largest timestamp as not loaded, so that it is read from the time index on first use.
     pub(crate) fn leave_max_timestamp(&self) {
         self.max_timestamp.store(TIMESTAMP_UNREAD, Ordering::Release);
     }
@@ -176,17 +176,17 @@ impl Segment {
         self.file.write_all_at(parts, position.into()).context("append to", &self.path)
     }
 
-    /// Grows the file, so that the file system can lay it out at once.
+    /// Extends the file to `bytes`, so that the file system can allocate it in one piece.
     pub(crate) fn reserve(&self, bytes: u32) -> Result<(), StorageError> {
         self.file.set_len(bytes.into()).context("grow", &self.path)
     }
 
-    /// Cuts the file to the bytes that readers see.
+    /// Truncates the file to the end that is visible to readers.
     pub(crate) fn cut_to_end(&self) -> Result<(), StorageError> {
-        self.file.set_len(self.end().position.into()).context("cut", &self.path)
+        self.file.set_len(self.end().position.into()).context("truncate", &self.path)
     }
 
-    /// Cuts off what an append that failed may have left: once the segment is finished, its size is its end.
+    /// Truncates any bytes that a failed append left, because the file size of an inactive segment is used as its end.
     pub(crate) fn cut_excess(&self) -> Result<(), StorageError> {
         if self.file_size()? > self.end().position.into() { self.cut_to_end() } else { Ok(()) }
     }
@@ -199,7 +199,7 @@ impl Segment {
         self.file.sync().context("sync", &self.path)
     }
 
-    /// Writes the index entries that wait in memory, and makes the batches and all indexes durable.
+    /// Writes the buffered index entries, and syncs the batches and all indexes.
     pub(crate) fn sync_with_indexes(&self) -> Result<(), StorageError> {
         self.sync()?;
         self.offsets.sync()?;
@@ -207,7 +207,7 @@ impl Segment {
         self.aborted.sync()
     }
 
-    /// [`Segment::read_batch`], and checks its CRC.
+    /// Like [`Segment::read_batch`], and also checks the CRC.
     pub(crate) fn read_checked_batch(
         &self,
         position: u32,
@@ -236,7 +236,7 @@ impl Segment {
     }
 
     pub(crate) fn set_modified(&self, at: Timestamp) -> Result<(), StorageError> {
-        self.file.set_modified(at).context("set the time of", &self.path)
+        self.file.set_modified(at).context("set the modification time of", &self.path)
     }
 
     pub(crate) fn slice(&self, from: u32, to: u32) -> Result<Records, StorageError> {
@@ -247,12 +247,12 @@ impl Segment {
         self.file.read_at(buffer, position).context("read", &self.path)
     }
 
-    /// When the file was written last, if the disk knows.
+    /// Returns the file's modification time, if it is available.
     pub(crate) fn modified(&self) -> Option<Timestamp> {
         self.file.modified().ok().flatten()
     }
 
-    /// The largest timestamp of the records or, where none has one, the time of the last write (as Apache Kafka).
+    /// Returns the largest record timestamp. As in Apache Kafka, it falls back to the modification time if no record has one.
     pub(crate) fn largest_timestamp(&self) -> Result<Option<Timestamp>, StorageError> {
         let timestamp = Some(self.max_timestamp()?).filter(|timestamp| timestamp.0 >= 0);
         Ok(timestamp.or_else(|| self.modified()))
@@ -263,7 +263,7 @@ impl Segment {
         HeaderWalk::new(self, position, end)
     }
 
-    /// The first batch that ends at or after `offset`, if it is within `end`.
+    /// Returns the position and header of the first batch before `end` whose last offset is at least `offset`.
     pub(crate) fn find(
         &self,
         offset: Offset,
@@ -284,7 +284,7 @@ impl Segment {
         Ok(None)
     }
 
-    /// The end of the last whole batch that ends at or before `limit`, walking from the batch at `from`.
+    /// Returns the last batch boundary at or before position `limit`, searching from the batch at `from`.
     pub(crate) fn last_boundary(&self, from: u32, limit: u32, end: u32) -> Result<u32, StorageError> {
         let near = self.offsets.last_where(|entry| entry.position <= limit)?;
         let mut boundary = near.map_or(0, |entry| entry.position).max(from);
@@ -299,7 +299,7 @@ impl Segment {
         Ok(boundary)
     }
 
-    /// The end of the segment without the batch that holds `offset` and the batches after it.
+    /// Returns the end that the segment would have without the batch that contains `offset` and all later batches.
     pub(crate) fn end_before(&self, offset: Offset) -> Result<SegmentEnd, StorageError> {
         let relative = offset - self.base_offset;
         let indexed = self.offsets.last_where(|entry| i64::from(entry.relative_offset) < relative)?;
@@ -329,28 +329,28 @@ impl Segment {
         self.aborted.sync()
     }
 
-    /// Removes the files. Readers that hold the segment go on reading.
+    /// Removes the files. Readers that hold the segment can continue to read it.
     pub(crate) fn remove(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         remove_files(disk, &self.path)
     }
 }
 
-/// Removes the files of the segment whose log is at `path`, as far as they are there.
+/// Removes the files of the segment whose log file is `path`. Missing files are ignored.
 pub(crate) fn remove_files(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
     EXTENSIONS.iter().try_for_each(|extension| remove_if_there(disk, &path.with_extension(extension)))
 }
 
-/// Bytes of a batch, which never exceeds the 2 GiB of a segment.
+/// Returns the size of a batch, which never exceeds the 2 GiB limit of a segment.
 pub(crate) fn batch_size(header: &BatchHeader) -> u32 {
     u32::try_from(header.size_bytes()).unwrap_or(u32::MAX)
 }
 
-/// `<folder>/<base offset, 20 digits>.<extension>`.
-pub(crate) fn segment_path(folder: &Path, base_offset: Offset, extension: &str) -> PathBuf {
-    folder.join(format!("{:020}.{extension}", base_offset.0))
+/// Returns `<dir>/<base offset, 20 digits>.<extension>`.
+pub(crate) fn segment_path(dir: &Path, base_offset: Offset, extension: &str) -> PathBuf {
+    dir.join(format!("{:020}.{extension}", base_offset.0))
 }
 
-/// The base offset in a name such as `00000000000000000042.log`, if it has this extension.
+/// Parses the base offset from a file name such as `00000000000000000042.log`, if the name has this extension.
 pub(crate) fn offset_of_name(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
     let is_offset = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());

@@ -9,7 +9,7 @@ use milena_protocol::{Message as _, Offset, ProducerId};
 use crate::aborted::AbortedTransaction;
 use crate::producers::ProducerEntry;
 
-/// The record of a transaction marker.
+/// The contents of a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
     /// The epoch of the coordinator that wrote it.
@@ -18,7 +18,7 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// `None` for any other batch, and for a marker whose record the cleaner removed.
+    /// Decodes a transaction marker. Returns `None` for any other batch, and for a marker whose record the cleaner removed.
     pub(crate) fn from_batch(batch: &RecordBatch) -> Option<Self> {
         if !ends_transaction(batch.header()) {
             return None;
@@ -69,7 +69,7 @@ impl OpenTransactions {
         }
     }
 
-    /// Applies the next batch of the log. Returns the transaction that it aborts.
+    /// Applies the next batch of the log. Returns the transaction that it aborts, if any.
     pub(crate) fn apply(
         &mut self,
         header: &BatchHeader,

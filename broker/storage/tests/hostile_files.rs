@@ -1,6 +1,6 @@
-//! Every file that a log directory holds, with bytes that nobody wrote: an answer or an error, never a panic.
+//! Corrupts each file of a log directory. Reading it must return a result or an error, and must never panic.
 
-#![allow(clippy::unwrap_used, reason = "a test ends where its own files cannot be made")]
+#![allow(clippy::unwrap_used, reason = "a test should panic if it cannot create its files")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use proptest::prelude::*;
 const DIRECTORY: &str = "/data";
 const FOLDER: &str = "/data/truck_gps-0";
 
-/// A log directory as an orderly stop leaves it, with every kind of file in it.
+/// Builds a log directory as it is after a clean shutdown, with every kind of file.
 fn mk_directory() -> MemDisk {
     let disk = MemDisk::new();
-    let (directory, folder) = (Path::new(DIRECTORY), Path::new(FOLDER));
+    let (directory, dir) = (Path::new(DIRECTORY), Path::new(FOLDER));
     disk.create_dir_all(directory).unwrap();
     let log = open(&disk, false).unwrap();
     for epoch in 0..12 {
         let mut builder = BatchBuilder::default();
         builder.push(NewRecord { timestamp: Timestamp(1), value: Some(&[7; 200]), ..NewRecord::default() });
         let batch = builder.build();
-        let placed =
+        let assigned =
             Placed { batch: &batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch / 3) };
-        log.append(&[placed], Timestamp(1)).unwrap();
+        log.append(&[assigned], Timestamp(1)).unwrap();
     }
     let producer = ProducerEntry {
         producer_id: ProducerId(5),
@@ -46,7 +46,7 @@ fn mk_directory() -> MemDisk {
     };
     log.write_snapshot(&vec![producer]).unwrap();
     log.close().unwrap();
-    write_topic_id(&disk, folder, TopicId(Uuid::from_u128(9))).unwrap();
+    write_topic_id(&disk, dir, TopicId(Uuid::from_u128(9))).unwrap();
     let offsets = [(PartitionKey::of_folder("truck_gps-0").unwrap(), Offset(4))].into_iter().collect();
     write_recovery_points(&disk, directory, &offsets).unwrap();
     write_start_offsets(&disk, directory, &offsets).unwrap();
@@ -62,14 +62,14 @@ fn open(disk: &MemDisk, clean: bool) -> Result<Log, milena_storage::StorageError
     Log::open(Arc::new(disk.clone()), Path::new(FOLDER), config, Opening { clean, ..Opening::default() })
 }
 
-/// Reads all that there is to read; whatever it finds is right.
+/// Reads every file and ignores the results. Only a panic fails the test.
 fn read_everything(disk: &MemDisk, clean: bool) {
-    let (directory, folder) = (Path::new(DIRECTORY), Path::new(FOLDER));
+    let (directory, dir) = (Path::new(DIRECTORY), Path::new(FOLDER));
     let _ = MetaProperties::read(disk, directory);
     let _ = CleanShutdown::take(disk, directory);
     let _ = read_recovery_points(disk, directory);
     let _ = read_start_offsets(disk, directory);
-    let _ = read_topic_id(disk, folder);
+    let _ = read_topic_id(disk, dir);
     let Ok(log) = open(disk, clean) else { return };
     let _ = log.replay(&mut ());
     let _ = log.offset_for_timestamp(Timestamp(0), Offset(i64::MAX));
@@ -79,12 +79,12 @@ fn read_everything(disk: &MemDisk, clean: bool) {
 }
 
 fn files(disk: &MemDisk) -> Vec<std::path::PathBuf> {
-    let inside = |folder: &str| {
-        let names = disk.list(Path::new(folder)).unwrap();
+    let inside = |dir: &str| {
+        let names = disk.list(Path::new(dir)).unwrap();
         names
             .into_iter()
             .filter(|entry| !entry.is_dir)
-            .map(|entry| Path::new(folder).join(entry.name))
+            .map(|entry| Path::new(dir).join(entry.name))
             .collect::<Vec<_>>()
     };
     [inside(DIRECTORY), inside(FOLDER)].concat()

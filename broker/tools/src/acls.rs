@@ -1,6 +1,6 @@
-//! `kafka-acls`: the rules of access control.
+//! `kafka-acls`: lists, adds and removes ACLs.
 //!
-//! Apache Kafka's tool prints rules in no order; here they are sorted.
+//! Apache Kafka's tool prints ACLs in no particular order. This tool sorts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -20,32 +20,32 @@ const ABOUT: &str = "Show and change access control lists.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
-    ("bootstrap-controller", Takes::Value, "controllers to ask instead: HOST:PORT,HOST:PORT"),
-    ("list", Takes::Nothing, "show them"),
-    ("add", Takes::Nothing, "add some"),
-    ("remove", Takes::Nothing, "remove some"),
-    ("allow-principal", Takes::Values, "who may: User:alice, or User:* for all"),
-    ("deny-principal", Takes::Values, "who may not"),
-    ("allow-host", Takes::Values, "from which address; from all if absent"),
-    ("deny-host", Takes::Values, "from which address not"),
-    ("principal", Takes::Values, "with --list: only those of this one"),
-    ("operation", Takes::Values, "what: Read, Write, Create, Delete, Alter, Describe, All and others"),
-    ("topic", Takes::Values, "with which topic, * for all"),
-    ("group", Takes::Values, "with which group"),
-    ("transactional-id", Takes::Values, "with which transactional id"),
-    ("delegation-token", Takes::Values, "with which delegation token"),
-    ("user-principal", Takes::Values, "with which user"),
-    ("cluster", Takes::Nothing, "with the cluster"),
+    ("bootstrap-controller", Takes::Value, "connect to these controllers instead: HOST:PORT,HOST:PORT"),
+    ("list", Takes::Nothing, "list ACLs"),
+    ("add", Takes::Nothing, "add ACLs"),
+    ("remove", Takes::Nothing, "remove ACLs"),
+    ("allow-principal", Takes::Values, "principal to allow: User:alice, or User:* for all"),
+    ("deny-principal", Takes::Values, "principal to deny"),
+    ("allow-host", Takes::Values, "client address to allow (default: all)"),
+    ("deny-host", Takes::Values, "client address to deny (default: all)"),
+    ("principal", Takes::Values, "with --list: show only the ACLs of this principal"),
+    ("operation", Takes::Values, "operation: Read, Write, Create, Delete, Alter, Describe, All and others"),
+    ("topic", Takes::Values, "topic that the ACLs apply to, * for all"),
+    ("group", Takes::Values, "group that the ACLs apply to"),
+    ("transactional-id", Takes::Values, "transactional id that the ACLs apply to"),
+    ("delegation-token", Takes::Values, "delegation token that the ACLs apply to"),
+    ("user-principal", Takes::Values, "user that the ACLs apply to"),
+    ("cluster", Takes::Nothing, "the ACLs apply to the cluster"),
     ("resource-pattern-type", Takes::Value, "literal, prefixed, match or any"),
-    ("producer", Takes::Nothing, "what a producer needs"),
-    ("consumer", Takes::Nothing, "what a consumer needs"),
-    ("idempotent", Takes::Nothing, "what an idempotent producer needs"),
-    ("force", Takes::Nothing, "without a question"),
+    ("producer", Takes::Nothing, "the ACLs that a producer needs"),
+    ("consumer", Takes::Nothing, "the ACLs that a consumer needs"),
+    ("idempotent", Takes::Nothing, "the ACLs that an idempotent producer needs"),
+    ("force", Takes::Nothing, "do not ask for confirmation"),
 ];
-/// What stands for everything in a filter.
+/// The filter value that matches everything.
 const ANY: i8 = 1;
 const LITERAL: i8 = 3;
-/// Names by Kafka's numbers, from 0 on.
+/// Names, indexed by Kafka's numeric codes.
 const PATTERNS: [&str; 5] = ["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"];
 const KINDS: [&str; 8] =
     ["UNKNOWN", "ANY", "TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
@@ -83,7 +83,7 @@ const IDEMPOTENT_WRITE: i8 = 12;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// What rules are about.
+/// The resource pattern that ACLs apply to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Resource {
     kind: i8,
@@ -101,7 +101,7 @@ impl Resource {
     }
 }
 
-/// Who may do what with it.
+/// An ACL entry: allows or denies an operation to a principal from a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     principal: String,
@@ -142,9 +142,9 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
 }
 
-/// Options that go together, and those that do not.
+/// Validates the combination of options.
 fn check(options: &Options) -> Result<(), Failure> {
-    let wrong = |message: &str| Err(Failure::Usage(message.to_owned()));
+    let usage_error = |message: &str| Err(Failure::Usage(message.to_owned()));
     options.exclude(
         "list",
         &["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"],
@@ -153,17 +153,17 @@ fn check(options: &Options) -> Result<(), Failure> {
     options.exclude("consumer", &["operation", "deny-principal", "deny-host"])?;
     let has = |name: &str| options.has(name);
     if has("principal") && !has("list") {
-        return wrong("The --principal option is only available if --list is set");
+        return usage_error("The --principal option is only available if --list is set");
     }
     if has("producer") && !has("topic") {
-        return wrong("With --producer you must specify a --topic");
+        return usage_error("With --producer you must specify a --topic");
     }
     if has("idempotent") && !has("producer") {
-        return wrong("The --idempotent option is only available if --producer is set");
+        return usage_error("The --idempotent option is only available if --producer is set");
     }
     let is_more = !has("producer") && (has("cluster") || has("transactional-id"));
     if has("consumer") && (!has("topic") || !has("group") || is_more) {
-        return wrong(
+        return usage_error(
             "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option \
              should be specified.",
         );
@@ -198,17 +198,17 @@ fn cluster_resource() -> Resource {
     Resource { kind: CLUSTER, name: "kafka-cluster".to_owned(), pattern: LITERAL }
 }
 
-/// The entries of these operations for everybody who is named.
+/// Returns an entry for each combination of `operations` and the principals and hosts on the command line.
 fn entries(options: &Options, operations: &[i8]) -> Result<BTreeSet<Entry>, Failure> {
     let mut entries = BTreeSet::new();
-    for (who, from, permission) in
+    for (principal_option, host_option, permission) in
         [("allow-principal", "allow-host", ALLOW), ("deny-principal", "deny-host", DENY)]
     {
-        let mut hosts: Vec<&str> = options.values(from).map(str::trim).collect();
+        let mut hosts: Vec<&str> = options.values(host_option).map(str::trim).collect();
         if hosts.is_empty() {
             hosts.push("*");
         }
-        for principal in options.values(who).map(str::trim) {
+        for principal in options.values(principal_option).map(str::trim) {
             if !principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty()) {
                 let message =
                     format!("expected a string in format principalType:principalName but got {principal}");
@@ -227,8 +227,8 @@ fn entries(options: &Options, operations: &[i8]) -> Result<BTreeSet<Entry>, Fail
 
 fn operations(options: &Options) -> Result<Vec<i8>, Failure> {
     let number = |name: &str| {
-        let wanted = name.trim().replace('_', "");
-        let known = OPERATIONS.iter().position(|known| known.replace('_', "").eq_ignore_ascii_case(&wanted));
+        let normalized = name.trim().replace('_', "");
+        let known = OPERATIONS.iter().position(|known| known.replace('_', "").eq_ignore_ascii_case(&normalized));
         let number = known.filter(|at| *at > 1).and_then(|at| i8::try_from(at).ok());
         number.ok_or_else(|| Failure::Usage(format!("{name} is not an operation")))
     };
@@ -236,7 +236,7 @@ fn operations(options: &Options) -> Result<Vec<i8>, Failure> {
     Ok(if named.is_empty() { vec![ALL] } else { named })
 }
 
-/// What is to be added or removed, by resource.
+/// Returns the ACLs to add or remove, by resource.
 fn wanted(options: &Options) -> Result<Rules, Failure> {
     let resources = resources(options)?;
     if resources.is_empty() {
@@ -248,9 +248,9 @@ fn wanted(options: &Options) -> Result<Rules, Failure> {
         let entries = entries(options, &operations(options)?)?;
         return Ok(resources.into_iter().map(|resource| (resource, entries.clone())).collect());
     }
-    let mut rules = Rules::new();
+    let mut acls = Rules::new();
     let mut add = |resource: &Resource, operations: &[i8]| -> Result<(), Failure> {
-        rules.entry(resource.clone()).or_default().extend(entries(options, operations)?);
+        acls.entry(resource.clone()).or_default().extend(entries(options, operations)?);
         Ok(())
     };
     for resource in &resources {
@@ -266,15 +266,15 @@ fn wanted(options: &Options) -> Result<Rules, Failure> {
             _ => {}
         }
     }
-    Ok(rules)
+    Ok(acls)
 }
 
-/// An exception, as Java prints it.
+/// Formats an error as Java prints the corresponding exception.
 fn exception(error: impl Into<ClientError>) -> Failure {
     Failure::Failed(java::cause(&error.into()))
 }
 
-/// The rules about a resource, or all of them.
+/// Returns the existing ACLs of a resource, or all ACLs if `resource` is `None`.
 async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Rules, Failure> {
     let request = DescribeAclsRequest {
         resource_type_filter: resource.map_or(ANY, |it| it.kind),
@@ -288,7 +288,7 @@ async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Rule
     let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await;
     let response = response.map_err(exception)?;
     Refused::check(response.error_code, response.error_message.as_ref()).map_err(exception)?;
-    let of_resource = response.resources.into_iter().map(|found| {
+    let by_resource = response.resources.into_iter().map(|found| {
         let (kind, pattern) = (found.resource_type, found.pattern_type);
         let entries = found.acls.into_iter().map(|acl| Entry {
             principal: acl.principal.to_string(),
@@ -298,7 +298,7 @@ async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Rule
         });
         (Resource { kind, name: found.resource_name.to_string(), pattern }, entries.collect())
     });
-    Ok(of_resource.collect())
+    Ok(by_resource.collect())
 }
 
 async fn add(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
@@ -315,15 +315,15 @@ async fn add(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), 
             return Err(Failure::Usage(message.to_owned()));
         }
         let known = existing(cluster, Some(&resource)).await?.remove(&resource).unwrap_or_default();
-        let shown = resource.shown("ResourcePattern");
+        let formatted = resource.shown("ResourcePattern");
         for entry in entries.intersection(&known) {
-            writeln!(out, "Acl (pattern={shown}, entry={entry}) already exists.")?;
+            writeln!(out, "Acl (pattern={formatted}, entry={entry}) already exists.")?;
         }
         let new: Vec<&Entry> = entries.difference(&known).collect();
         if new.is_empty() {
             continue;
         }
-        writeln!(out, "Adding ACLs for resource `{shown}`: \n {}\n", lines(new.iter().copied()))?;
+        writeln!(out, "Adding ACLs for resource `{formatted}`: \n {}\n", lines(new.iter().copied()))?;
         let creation = |entry: &&Entry| AclCreation {
             resource_type: resource.kind,
             resource_name: resource.name.as_str().into(),
@@ -348,11 +348,11 @@ fn lines<'a>(entries: impl Iterator<Item = &'a Entry>) -> String {
 
 async fn remove(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     for (resource, entries) in wanted(options)? {
-        let shown = resource.shown("ResourcePattern");
+        let formatted = resource.shown("ResourcePattern");
         let question = match entries.is_empty() {
-            true => format!("Are you sure you want to delete all ACLs for resource filter `{shown}`? (y/n)"),
+            true => format!("Are you sure you want to delete all ACLs for resource filter `{formatted}`? (y/n)"),
             false => format!(
-                "Are you sure you want to remove ACLs: \n {}\n from resource filter `{shown}`? (y/n)",
+                "Are you sure you want to remove ACLs: \n {}\n from resource filter `{formatted}`? (y/n)",
                 lines(entries.iter())
             ),
         };
@@ -383,39 +383,39 @@ async fn remove(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
 fn is_confirmed(question: &str, out: &mut Out) -> Result<bool, Failure> {
     writeln!(out, "{question}")?;
     out.flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(answer.trim().eq_ignore_ascii_case("y"))
+    let mut input = String::new();
+    std::io::stdin().read_line(&mut input)?;
+    Ok(input.trim().eq_ignore_ascii_case("y"))
 }
 
 async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let mut rules = Rules::new();
+    let mut acls = Rules::new();
     let resources = resources(options)?;
     if resources.is_empty() {
-        rules = existing(cluster, None).await?;
+        acls = existing(cluster, None).await?;
     }
     for resource in &resources {
         for (resource, entries) in existing(cluster, Some(resource)).await? {
-            rules.entry(resource).or_default().extend(entries);
+            acls.entry(resource).or_default().extend(entries);
         }
     }
     let principals: BTreeSet<&str> = options.values("principal").map(str::trim).collect();
     if principals.is_empty() {
-        return print(&rules, |_| true, out);
+        return print(&acls, |_| true, out);
     }
     for principal in principals {
         writeln!(out, "ACLs for principal `{principal}`")?;
-        print(&rules, |entry| entry.principal == principal, out)?;
+        print(&acls, |entry| entry.principal == principal, out)?;
     }
     Ok(())
 }
 
-fn print(rules: &Rules, is_shown: impl Fn(&Entry) -> bool, out: &mut Out) -> Result<(), Failure> {
-    for (resource, entries) in rules {
-        let shown: Vec<&Entry> = entries.iter().filter(|entry| is_shown(entry)).collect();
-        if !shown.is_empty() {
+fn print(acls: &Rules, is_shown: impl Fn(&Entry) -> bool, out: &mut Out) -> Result<(), Failure> {
+    for (resource, entries) in acls {
+        let matching: Vec<&Entry> = entries.iter().filter(|entry| is_shown(entry)).collect();
+        if !matching.is_empty() {
             let resource = resource.shown("ResourcePattern");
-            writeln!(out, "Current ACLs for resource `{resource}`:\n{}\n", lines(shown.into_iter()))?;
+            writeln!(out, "Current ACLs for resource `{resource}`:\n{}\n", lines(matching.into_iter()))?;
         }
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! `kafka-broker-api-versions`: what each broker speaks. Loops that wait for a broker use its exit code: it fails at once.
+//! `kafka-broker-api-versions`: lists the API versions of each broker. It fails without retrying, because scripts that wait for a
+//! broker poll its exit code.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::options::{self, Options};
 const BETWEEN_NODES: [i16; 12] = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
-    let options = Options::parse(arguments, "Show which requests each broker serves.", &options::CLUSTER)?;
+    let options = Options::parse(arguments, "Show the API versions that each broker supports.", &options::CLUSTER)?;
     let cluster = Cluster::of(&options, "kafka-broker-api-versions")?.within(Duration::ZERO);
     let brokers = cluster.admin.describe_cluster().await?.brokers;
     for broker in brokers.iter().filter(|broker| !broker.fenced) {

@@ -1,4 +1,4 @@
-//! What the properties of Kafka's Java clients are here.
+//! Converts the properties of Kafka's Java clients to the options of `milena_client`.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use crate::failure::Failure;
 
 fn number(properties: &Properties, name: &str, default: usize) -> Result<usize, Failure> {
     let Some(value) = properties.get(name) else { return Ok(default) };
-    let wrong = |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
-    value.trim().parse().map_err(wrong)
+    let not_a_number = |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
+    value.trim().parse().map_err(not_a_number)
 }
 
 fn wrong(name: &str, value: &str, allowed: &str) -> Failure {
     Failure::Failed(format!("Invalid value {value} for configuration {name}: one of {allowed}"))
 }
 
-/// The options of a producer.
+/// Returns the producer options for `properties`.
 pub(crate) fn producer(properties: &Properties) -> Result<ProducerOptions, Failure> {
     if properties.contains_key("transactional.id") {
         return Err(Failure::Failed(
-            "this tool writes outside of transactions: remove transactional.id".to_owned(),
+            "this tool does not support transactions: remove transactional.id".to_owned(),
         ));
     }
     let defaults = ProducerOptions::default();
@@ -54,7 +54,7 @@ pub(crate) fn producer(properties: &Properties) -> Result<ProducerOptions, Failu
     })
 }
 
-/// The options of a consumer that begins at `reset` unless the properties say something else.
+/// Returns the consumer options for `properties`. `reset` is the default for `auto.offset.reset`.
 pub(crate) fn consumer(properties: &Properties, reset: Reset) -> Result<ConsumerOptions, Failure> {
     let reset = match properties.get("auto.offset.reset").map(|text| text.trim().to_lowercase()).as_deref() {
         None => reset,
@@ -82,7 +82,7 @@ pub(crate) fn consumer(properties: &Properties, reset: Reset) -> Result<Consumer
     })
 }
 
-/// The options of a member of `group`.
+/// Returns the options for a member of `group`.
 pub(crate) fn member(properties: &Properties, group: &str) -> Result<GroupOptions, Failure> {
     let commits =
         properties.get("enable.auto.commit").is_none_or(|text| text.trim().eq_ignore_ascii_case("true"));

@@ -1,4 +1,4 @@
-//! `kafka-cluster`: the id of a cluster, its endpoints, and brokers that are gone for good.
+//! `kafka-cluster`: shows the cluster id, lists endpoints and unregisters brokers.
 
 use std::io::Write as _;
 
@@ -13,10 +13,10 @@ use crate::options::{self, Options, Spec, Takes};
 const ABOUT: &str = "Commands: cluster-id, unregister, list-endpoints.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("bootstrap-controller", Takes::Value, "controllers to ask in place of brokers"),
+    ("bootstrap-controller", Takes::Value, "connect to these controllers instead of brokers"),
     options::CLUSTER[1],
-    ("id", Takes::Value, "unregister: the broker"),
-    ("include-fenced-brokers", Takes::Nothing, "list-endpoints: brokers that take no part, too"),
+    ("id", Takes::Value, "unregister: the broker id"),
+    ("include-fenced-brokers", Takes::Nothing, "list-endpoints: also list fenced brokers"),
 ];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -67,11 +67,11 @@ fn print(nodes: Vec<DescribeClusterBroker>, is_controllers: bool, out: &mut Out)
         "ENDPOINT_TYPE"
     )?;
     for node in nodes {
-        let named = node.rack.as_ref().map_or("null".to_owned(), ToString::to_string);
-        let standing = state(if node.is_fenced { "fenced" } else { "unfenced" });
+        let rack_name = node.rack.as_ref().map_or("null".to_owned(), ToString::to_string);
+        let state_column = state(if node.is_fenced { "fenced" } else { "unfenced" });
         let kind = if is_controllers { "controller" } else { "broker" };
         let (id, address, port) = (node.broker_id, node.host.to_string(), node.port);
-        writeln!(out, "{id:<10} {address:<host$} {port:<10} {named:<rack$} {standing}{kind:<15}")?;
+        writeln!(out, "{id:<10} {address:<host$} {port:<10} {rack_name:<rack$} {state_column}{kind:<15}")?;
     }
     Ok(())
 }

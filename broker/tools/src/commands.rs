@@ -1,7 +1,7 @@
-//! The commands of our own: `milena topic list` and so on, for people and for scripts.
+//! Milena's own commands, such as `milena topic list`, for interactive use and for scripts.
 //!
-//! Every command that shows something makes a table, which `-o` prints as text, JSON or YAML with the same fields; nothing else is
-//! on standard output. Exit codes: 0 done, 1 failed, also where one of several things failed, 2 called in a wrong way.
+//! Every command with output builds a table, which `-o` prints as text, JSON or YAML with the same fields. Nothing else is
+//! written to standard output. Exit codes: 0 for success, 1 if the command or any of its items failed, 2 for a usage error.
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
@@ -22,19 +22,19 @@ mod topic;
 
 use table::Format;
 
-/// Kafka's tools without the JVM, a broker, and commands of its own.
+/// A Kafka broker, Kafka's tools without the JVM, and Milena's own commands.
 ///
-/// The tools of Apache Kafka are there under their names: milena kafka-topics --help
+/// Apache Kafka's tools are available under their usual names: milena kafka-topics --help
 #[derive(Debug, Parser)]
 #[command(name = "milena", version = env!("MILENA_VERSION"))]
 struct Arguments {
-    /// How results are printed
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "text")]
     output: Format,
-    /// Brokers to ask: HOST:PORT,HOST:PORT [default: localhost:9092, or those of the profile]
+    /// Brokers to connect to: HOST:PORT,HOST:PORT [default: localhost:9092, or the brokers of the profile]
     #[arg(short, long, global = true, env = "MILENA_BROKERS", alias = "bootstrap-server")]
     brokers: Option<String>,
-    /// A cluster that `milena profile set` named
+    /// A profile created with `milena profile set`
     #[arg(short, long, global = true, env = "MILENA_PROFILE")]
     profile: Option<String>,
     #[command(subcommand)]
@@ -45,38 +45,38 @@ struct Arguments {
 enum Command {
     /// Start a broker: milena broker --help
     Broker,
-    /// Topics and their partitions
+    /// Manage topics and their partitions
     #[command(subcommand)]
     Topic(topic::Command),
-    /// Groups, their members and how far they have read
+    /// Manage groups, and show their members and lag
     #[command(subcommand)]
     Group(group::Command),
-    /// The brokers
+    /// List the brokers
     Cluster,
-    /// The replicas of the metadata
+    /// Show the replicas of the metadata quorum
     Quorum,
     /// Write records, one from each line of standard input
     Produce(produce::Arguments),
     /// Read records
     Consume(consume::Arguments),
-    /// Succeed when a broker serves
+    /// Exit with success if a broker is ready
     Ready {
-        /// Seconds to wait for one
+        /// Seconds to wait for a broker
         #[arg(long, default_value_t = 0)]
         wait: u64,
     },
-    /// Names for clusters
+    /// Manage profiles, which give names to clusters
     #[command(subcommand)]
     Profile(profile::Command),
-    /// Print a script that completes commands: source <(milena completion bash)
+    /// Print a shell completion script: source <(milena completion bash)
     Completion { shell: clap_complete::Shell },
 }
 
-pub(crate) async fn run(called: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
-    if called == kubernetes::NAME {
+pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
+    if program == kubernetes::NAME {
         return kubernetes::run(arguments, out).await;
     }
-    let arguments = match Arguments::try_parse_from([called.to_owned()].into_iter().chain(arguments)) {
+    let arguments = match Arguments::try_parse_from([program.to_owned()].into_iter().chain(arguments)) {
         Ok(arguments) => arguments,
         Err(error) => return Err(Failure::Clap(error)),
     };
@@ -89,7 +89,7 @@ pub(crate) async fn run(called: &str, arguments: Vec<String>, out: &mut Out) -> 
         Cluster::at(&brokers, &connect::of_environment()?, "milena")
     };
     match command {
-        Command::Broker => Err(Failure::Usage("milena broker comes first".to_owned())),
+        Command::Broker => Err(Failure::Usage("broker must be the first argument of milena".to_owned())),
         Command::Topic(command) => topic::run(&cluster()?, command, output, out).await,
         Command::Group(command) => group::run(&cluster()?, command, output, out).await,
         Command::Cluster => cluster::brokers(&cluster()?, output, out).await,

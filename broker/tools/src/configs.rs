@@ -25,33 +25,33 @@ const ABOUT: &str =
     "Show and change the configuration of topics, brokers, groups and client metrics, quotas, and passwords.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("bootstrap-controller", Takes::Value, "controllers to ask in place of brokers"),
+    ("bootstrap-controller", Takes::Value, "connect to these controllers instead of brokers"),
     options::CLUSTER[1],
     ("alter", Takes::Nothing, "change the configuration"),
     ("describe", Takes::Nothing, "show the configuration"),
     ("all", Takes::Nothing, "show defaults and static values too"),
     ("entity-type", Takes::Values, "topics, brokers, groups, client-metrics, users, clients or ips"),
-    ("entity-name", Takes::Values, "which one"),
+    ("entity-name", Takes::Values, "name of the entity"),
     ("entity-default", Takes::Nothing, "the default of all brokers, users, clients or ips"),
     ("add-config", Takes::Value, "values to set: k1=v1,k2=[v1,v2]"),
     ("add-config-file", Takes::Value, "properties file with values to set"),
-    ("delete-config", Takes::Values, "keys to put back to their defaults: k1,k2"),
-    ("topic", Takes::Value, "this topic"),
-    ("broker", Takes::Value, "this broker"),
-    ("broker-defaults", Takes::Nothing, "all brokers"),
-    ("broker-logger", Takes::Value, "the log levels of this broker"),
-    ("group", Takes::Value, "this group"),
-    ("client-metrics", Takes::Value, "this subscription"),
-    ("user", Takes::Value, "this user"),
-    ("user-defaults", Takes::Nothing, "all users"),
-    ("client", Takes::Value, "this client id"),
-    ("client-defaults", Takes::Nothing, "all client ids"),
-    ("ip", Takes::Value, "this address"),
-    ("ip-defaults", Takes::Nothing, "all addresses"),
+    ("delete-config", Takes::Values, "keys to reset to their defaults: k1,k2"),
+    ("topic", Takes::Value, "topic name"),
+    ("broker", Takes::Value, "broker id"),
+    ("broker-defaults", Takes::Nothing, "the defaults for all brokers"),
+    ("broker-logger", Takes::Value, "broker id, for its log levels"),
+    ("group", Takes::Value, "group id"),
+    ("client-metrics", Takes::Value, "name of a client metrics subscription"),
+    ("user", Takes::Value, "user name"),
+    ("user-defaults", Takes::Nothing, "the defaults for all users"),
+    ("client", Takes::Value, "client id"),
+    ("client-defaults", Takes::Nothing, "the defaults for all client ids"),
+    ("ip", Takes::Value, "IP address"),
+    ("ip-defaults", Takes::Nothing, "the defaults for all IP addresses"),
 ];
 const TYPES: [&str; 8] =
     ["topics", "clients", "users", "brokers", "broker-loggers", "ips", "client-metrics", "groups"];
-/// Options that name an entity, and its type.
+/// The options that select an entity, each with its entity type.
 const FLAGS: [(&str, &str); 12] = [
     ("topic", "topics"),
     ("client", "clients"),
@@ -66,7 +66,7 @@ const FLAGS: [(&str, &str); 12] = [
     ("broker-defaults", "brokers"),
     ("ip-defaults", "ips"),
 ];
-/// What a source is called, by its number on the wire.
+/// The names of config sources, indexed by their wire code.
 const SOURCES: [&str; 9] = [
     "UNKNOWN",
     "DYNAMIC_TOPIC_CONFIG",
@@ -79,15 +79,15 @@ const SOURCES: [&str; 9] = [
     "DYNAMIC_GROUP_CONFIG",
 ];
 
-/// What the configuration is of.
+/// The entity whose configuration is shown or changed.
 struct Entity {
     kind: &'static str,
-    /// Empty for the default of all; `None` for each one.
+    /// Empty for the default entity. `None` selects all entities of the type.
     name: Option<String>,
 }
 
 impl Entity {
-    /// The type on the wire.
+    /// Returns the resource type code on the wire.
     fn code(&self) -> i8 {
         match self.kind {
             "topics" => 2,
@@ -98,7 +98,7 @@ impl Entity {
         }
     }
 
-    /// The source of values that were set on it at run time; 0 for any.
+    /// Returns the config source of this entity's dynamic values. 0 means any source.
     fn source(&self, name: &str) -> i8 {
         match self.kind {
             "topics" => 1,
@@ -114,7 +114,7 @@ impl Entity {
         &self.kind[..self.kind.len() - 1]
     }
 
-    /// Whether it has quotas, and no other configuration.
+    /// Returns whether this entity type has quotas instead of configs.
     fn has_quotas(&self) -> bool {
         ["users", "clients", "ips"].contains(&self.kind)
     }
@@ -171,28 +171,28 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
 }
 
-/// What the options name: one thing, or a user together with a client id.
+/// Returns the entities that the options select: one entity, or a user together with a client id.
 fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, Failure> {
-    let wrong = |message: String| Err(Failure::Usage(message));
+    let usage_error = |message: String| Err(Failure::Usage(message));
     let flags: Vec<_> = FLAGS.iter().filter(|(flag, _)| options.has(flag)).collect();
-    let named: Vec<&str> = options.values("entity-type").collect();
-    let kinds: Vec<&str> = named.iter().copied().chain(flags.iter().map(|(_, kind)| *kind)).collect();
+    let entity_types: Vec<&str> = options.values("entity-type").collect();
+    let kinds: Vec<&str> = entity_types.iter().copied().chain(flags.iter().map(|(_, kind)| *kind)).collect();
     if !flags.is_empty() && ["entity-type", "entity-name", "entity-default"].iter().any(|it| options.has(it))
     {
         let message =
             "--entity-{type,name,default} should not be used in conjunction with specific entity flags";
-        return wrong(message.to_owned());
+        return usage_error(message.to_owned());
     }
     if let Some(unknown) = kinds.iter().find(|kind| !TYPES.contains(kind)) {
-        return wrong(format!(
+        return usage_error(format!(
             "Invalid entity type {unknown}, the entity type must be one of {}",
             TYPES.join(", ")
         ));
     }
     match *kinds {
-        [] => return wrong("At least one entity type must be specified".to_owned()),
+        [] => return usage_error("At least one entity type must be specified".to_owned()),
         [_] | ["users", "clients"] | ["clients", "users"] => {}
-        _ => return wrong("Only 'users' and 'clients' entity types may be specified together".to_owned()),
+        _ => return usage_error("Only 'users' and 'clients' entity types may be specified together".to_owned()),
     }
     let by_type = options.in_order(&["entity-name", "entity-default"]);
     let by_flag = flags.iter().map(|(flag, _)| options.value(flag));
@@ -201,7 +201,7 @@ fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, Failure> {
     let entities: Vec<Entity> =
         kinds.iter().filter_map(known).map(|kind| Entity { kind, name: names.next() }).collect();
     if names.next().is_some() {
-        return wrong("More entity names specified than entity types".to_owned());
+        return usage_error("More entity names specified than entity types".to_owned());
     }
     entities.iter().try_for_each(|entity| entity.check(action))?;
     Ok(entities)
@@ -258,7 +258,7 @@ fn check(code: i16, message: Option<ByteString>) -> Result<(), Refused> {
     }
 }
 
-/// `k1=v1,k2=[v1,v2]`: commas within brackets belong to the value.
+/// Parses `k1=v1,k2=[v1,v2]`. Commas inside brackets are part of the value.
 fn additions(text: &str) -> Result<Vec<(String, String)>, Failure> {
     let mut depth = 0;
     let is_end = |letter: char| {
@@ -270,13 +270,13 @@ fn additions(text: &str) -> Result<Vec<(String, String)>, Failure> {
         let is_name = name.trim().chars().all(|it| it.is_ascii_alphanumeric() || "$._-".contains(it));
         is_name.then(|| (name.trim().to_owned(), value.replace(['[', ']'], "").trim().to_owned()))
     };
-    let wrong = "Invalid entity config: all configs to be added must be in the format \"key=val\" or \"key=[val1,val2]\" to \
+    let message = "Invalid entity config: all configs to be added must be in the format \"key=val\" or \"key=[val1,val2]\" to \
                  group values which contain commas.";
     let pairs: Option<Vec<_>> = text.split(is_end).map(pair).collect();
-    pairs.ok_or_else(|| Failure::Usage(wrong.to_owned()))
+    pairs.ok_or_else(|| Failure::Usage(message.to_owned()))
 }
 
-/// The configuration of a broker is asked of that broker.
+/// Returns the connection to use. A broker's configuration must be requested from that broker.
 async fn place(cluster: &Cluster, entity: &Entity, name: &str) -> Result<Connection, Failure> {
     let broker = name.parse().ok().filter(|_| entity.kind.starts_with("broker")).map(NodeId);
     let connection = cluster.ask(async || match broker {

@@ -1,4 +1,4 @@
-//! The way to a cluster, from the options and the properties file of a client.
+//! Builds the connection to a cluster from the command-line options and the client properties file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use milena_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, Desc
 use crate::failure::Failure;
 use crate::options::Options;
 
-/// Names a properties file for clients that are given no other. The operator sets it in the pods of brokers.
+/// The environment variable with the path of the default client properties file. The operator sets it in broker pods.
 const CONFIG: &str = "MILENA_CLIENT_CONFIG";
 
 /// Properties of a client.
@@ -24,33 +24,33 @@ pub(crate) fn read(path: &str) -> Result<Properties, Failure> {
     file::entries(&contents).map_err(|error| Failure::Failed(format!("{path}: {error}")))
 }
 
-/// The properties of the file that the environment names.
+/// Reads the properties file named by `MILENA_CLIENT_CONFIG`. Returns no properties if the variable is not set.
 pub(crate) fn of_environment() -> Result<Properties, Failure> {
     let path = std::env::var(CONFIG).ok().filter(|path| !path.is_empty());
     path.as_deref().map(read).transpose().map(Option::unwrap_or_default)
 }
 
-/// The properties of `--command-config`, and over them those of `--command-property`.
+/// Returns the properties of `--command-config`, overridden by those of `--command-property`.
 pub(crate) fn properties(options: &Options) -> Result<Properties, Failure> {
     let mut properties = options.value("command-config").map_or_else(of_environment, read)?;
     properties.extend(pairs(options.values("command-property")));
     Ok(properties)
 }
 
-/// `name=value` entries; a missing value is empty.
+/// Parses `name=value` entries. A missing value is empty.
 pub(crate) fn pairs<'a>(entries: impl Iterator<Item = &'a str>) -> impl Iterator<Item = (String, String)> {
     let split = |entry: &'a str| entry.split_once('=').unwrap_or((entry, ""));
     entries.map(split).map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
-/// A number of milliseconds among the properties.
+/// Reads a property in milliseconds.
 pub(crate) fn duration(properties: &Properties, name: &str, default_ms: u64) -> Result<Duration, Failure> {
     let Some(value) = properties.get(name) else { return Ok(Duration::from_millis(default_ms)) };
-    let wrong = |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
-    value.trim().parse().map(Duration::from_millis).map_err(wrong)
+    let invalid = |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
+    value.trim().parse().map(Duration::from_millis).map_err(invalid)
 }
 
-/// Asks a broker for what it speaks.
+/// Returns an ApiVersions request that identifies this program.
 pub(crate) fn api_versions() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "milena".into(),
@@ -58,22 +58,22 @@ pub(crate) fn api_versions() -> ApiVersionsRequest {
     }
 }
 
-/// A cluster and how long its answers are waited for.
+/// An admin client and the time limit for retrying its calls.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     pub(crate) admin: Arc<Admin>,
     patience: Duration,
-    /// Whether controllers are asked, not brokers.
+    /// Whether the client connects to controllers instead of brokers.
     is_of_controllers: bool,
 }
 
 impl Cluster {
-    /// The cluster of `--bootstrap-server`. Nobody is asked yet.
+    /// Creates a client for `--bootstrap-server`. It does not connect yet.
     pub(crate) fn of(options: &Options, client_id: &str) -> Result<Self, Failure> {
         Self::at(options.required("bootstrap-server")?, &properties(options)?, client_id)
     }
 
-    /// The cluster of `--bootstrap-server` or `--bootstrap-controller`.
+    /// Creates a client for `--bootstrap-server` or `--bootstrap-controller`.
     pub(crate) fn of_either(options: &Options, client_id: &str) -> Result<Self, Failure> {
         options.exclude("bootstrap-server", &["bootstrap-controller"])?;
         let controllers = options.value("bootstrap-controller");
@@ -102,12 +102,12 @@ impl Cluster {
         })
     }
 
-    /// The same cluster, with another patience.
-    pub(crate) fn within(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    /// Sets the time limit for retries.
+    pub(crate) fn within(self, retry_timeout: Duration) -> Self {
+        Self { patience: retry_timeout, ..self }
     }
 
-    /// The cluster, and its brokers, or its controllers where these are asked.
+    /// Describes the cluster with its brokers, or with its controllers if the client connects to controllers.
     pub(crate) async fn describe(
         &self,
         include_fenced_brokers: bool,
@@ -130,27 +130,27 @@ impl Cluster {
         Ok(response.await?)
     }
 
-    /// Asks until there is an answer that stays: brokers may still be starting.
-    pub(crate) async fn ask<T, F>(&self, question: impl FnMut() -> F) -> Result<T, ClientError>
+    /// Runs a call and retries it after retriable errors, because brokers may still be starting.
+    pub(crate) async fn ask<T, F>(&self, call: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        patiently(self.patience, question).await
+        patiently(self.patience, call).await
     }
 }
 
-/// `HOST:PORT` entries; a missing host is this machine.
+/// Parses comma-separated `HOST:PORT` entries. An empty host means `localhost`.
 fn addresses(bootstrap: &str) -> Result<Vec<String>, Failure> {
     let address = |entry: &str| {
         let (host, port) = entry.rsplit_once(':')?;
-        // Spring and others write a protocol before it.
+        // Spring and other frameworks put a protocol prefix before the host.
         let host = host.rsplit_once("://").map_or(host, |(_, host)| host);
         port.parse::<u16>().ok()?;
         Some(format!("{}:{port}", if host.is_empty() { "localhost" } else { host }))
     };
     let addresses: Option<Vec<String>> = bootstrap.split(',').map(|entry| address(entry.trim())).collect();
-    let wrong = || format!("Invalid url in bootstrap.servers: {bootstrap}. Write HOST:PORT,HOST:PORT");
-    addresses.ok_or_else(|| Failure::Usage(wrong()))
+    let invalid = || format!("Invalid url in bootstrap.servers: {bootstrap}. Write HOST:PORT,HOST:PORT");
+    addresses.ok_or_else(|| Failure::Usage(invalid()))
 }
 
 #[cfg(test)]

@@ -25,18 +25,18 @@ use format::Format;
 const ABOUT: &str = "Print the records of topics.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("topic", Takes::Value, "the topic"),
+    ("topic", Takes::Value, "the topic to read"),
     ("include", Takes::Value, "a regular expression for topics"),
-    ("partition", Takes::Value, "only this partition"),
+    ("partition", Takes::Value, "read only this partition"),
     ("offset", Takes::Value, "with --partition: earliest, latest, or a number"),
-    ("from-beginning", Takes::Nothing, "begin with the oldest record"),
-    ("max-messages", Takes::Value, "end after so many records"),
-    ("timeout-ms", Takes::Value, "end when none comes for so long"),
+    ("from-beginning", Takes::Nothing, "start at the oldest record"),
+    ("max-messages", Takes::Value, "exit after this many records"),
+    ("timeout-ms", Takes::Value, "exit if no record arrives for this many milliseconds"),
     ("group", Takes::Value, "read as a member of this group"),
     ("isolation-level", Takes::Value, "read_committed, or read_uncommitted [the default]"),
     ("command-config", Takes::Value, "properties file of the consumer"),
     ("command-property", Takes::Values, "property of the consumer: name=value"),
-    ("formatter", Takes::Value, "the default formatter, or one that prints nothing"),
+    ("formatter", Takes::Value, "DefaultMessageFormatter or NoOpMessageFormatter"),
     (
         "formatter-property",
         Takes::Values,
@@ -44,11 +44,11 @@ const SPECS: &[Spec] = &[
     ),
     ("formatter-config", Takes::Value, "properties file of the formatter"),
     ("key-deserializer", Takes::Value, "String, Long, Integer, Short, Double, Float, UUID or ByteArray"),
-    ("value-deserializer", Takes::Value, "the same for values"),
-    ("skip-message-on-error", Takes::Nothing, "go on after a record that cannot be printed"),
+    ("value-deserializer", Takes::Value, "like --key-deserializer, for values"),
+    ("skip-message-on-error", Takes::Nothing, "skip a record that cannot be printed"),
     ("enable-systest-events", Takes::Nothing, "has no effect"),
 ];
-/// Longest wait of one poll, so that an interruption is seen.
+/// Maximum duration of one poll, so that an interrupt is noticed.
 const POLL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -63,17 +63,17 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         properties.get("group.id").map(|group| client_options::member(&properties, group)).transpose()?;
     let source = source(&options, group.is_some())?;
     let limits = Limits::of(&options, "skip-message-on-error")?;
-    // Without a broker there is nothing to print; Apache Kafka's tool waits for one for ever.
+    // Fail if no broker is reachable. Apache Kafka's tool waits forever instead.
     cluster.ask(async || cluster.admin.connection().await).await?;
     let mut reader = Reader::new(&cluster.admin, source, (consumer, group));
-    let mut printed = Printed::default();
+    let mut progress = Printed::default();
     let result = tokio::select! {
-        result = print(&mut reader, &format, &limits, (&mut printed, out)) => result,
+        result = print(&mut reader, &format, &limits, (&mut progress, out)) => result,
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     out.flush().ok();
-    let closed = reader.close(printed.unread).await;
-    eprintln!("Processed a total of {} messages", printed.count);
+    let closed = reader.close(progress.unread).await;
+    eprintln!("Processed a total of {} messages", progress.count);
     result?;
     Ok(closed?)
 }
@@ -83,23 +83,23 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
     if let Some(level) = options.value("isolation-level") {
         properties.insert("isolation.level".to_owned(), level.to_owned());
     }
-    let named = options.value("group").map(ToOwned::to_owned);
-    if let (Some(named), Some(other)) =
-        (&named, properties.get("group.id").filter(|id| Some(*id) != named.as_ref()))
+    let group_option = options.value("group").map(ToOwned::to_owned);
+    if let (Some(group_option), Some(other)) =
+        (&group_option, properties.get("group.id").filter(|id| Some(*id) != group_option.as_ref()))
     {
         let message =
-            format!("The group ids provided in different places do not match: '{named}', '{other}'");
+            format!("The group ids provided in different places do not match: '{group_option}', '{other}'");
         return Err(Failure::Usage(message));
     }
-    properties.extend(named.map(|group| ("group.id".to_owned(), group)));
+    properties.extend(group_option.map(|group| ("group.id".to_owned(), group)));
     Ok(properties)
 }
 
 fn source(options: &Options, has_group: bool) -> Result<Source, Failure> {
-    let wrong = |message: &str| Err(Failure::Usage(message.to_owned()));
+    let invalid = |message: &str| Err(Failure::Usage(message.to_owned()));
     let Some(partition) = options.number::<i32>("partition")? else {
         if options.has("offset") {
-            return wrong("The partition is required when offset is specified.");
+            return invalid("The partition is required when offset is specified.");
         }
         return match (options.value("topic"), options.value("include")) {
             (Some(topic), _) => Ok(Source::Topic(topic.to_owned())),
@@ -107,13 +107,13 @@ fn source(options: &Options, has_group: bool) -> Result<Source, Failure> {
         };
     };
     let Some(topic) = options.value("topic") else {
-        return wrong("The topic is required when partition is specified.");
+        return invalid("The topic is required when partition is specified.");
     };
     if options.has("from-beginning") && options.has("offset") {
-        return wrong("Options from-beginning and offset cannot be specified together.");
+        return invalid("Options from-beginning and offset cannot be specified together.");
     }
     if has_group {
-        return wrong("Options group and partition cannot be specified together.");
+        return invalid("Options group and partition cannot be specified together.");
     }
     let position = match options.value("offset").map(str::to_lowercase).as_deref() {
         None if options.has("from-beginning") => Position::Start,
@@ -132,7 +132,7 @@ fn source(options: &Options, has_group: bool) -> Result<Source, Failure> {
     Ok(Source::Partition((topic.to_owned(), PartitionIndex(partition)), position))
 }
 
-/// When to end.
+/// The conditions under which the consumer exits.
 struct Limits {
     records: Option<u64>,
     silence: Option<Duration>,
@@ -143,15 +143,15 @@ impl Limits {
     fn of(options: &Options, on_error: &str) -> Result<Self, Failure> {
         let limit =
             |name| Ok::<_, Failure>(options.number::<i64>(name)?.and_then(|it| u64::try_from(it).ok()));
-        let silence = limit("timeout-ms")?.map(Duration::from_millis);
-        Ok(Self { records: limit("max-messages")?, silence, skips_errors: options.has(on_error) })
+        let idle_timeout = limit("timeout-ms")?.map(Duration::from_millis);
+        Ok(Self { records: limit("max-messages")?, silence: idle_timeout, skips_errors: options.has(on_error) })
     }
 }
 
 #[derive(Default)]
 struct Printed {
     count: u64,
-    /// Offsets of records that came and were not printed.
+    /// For each partition, the offset of the first record that was fetched but not printed.
     unread: BTreeMap<(String, PartitionIndex), Offset>,
 }
 
@@ -159,33 +159,33 @@ async fn print(
     reader: &mut Reader,
     format: &Format,
     limits: &Limits,
-    (printed, out): (&mut Printed, &mut Out),
+    (progress, out): (&mut Printed, &mut Out),
 ) -> Result<(), Failure> {
     let mut last = Instant::now();
     loop {
-        if limits.records.is_some_and(|max| printed.count >= max) {
+        if limits.records.is_some_and(|max| progress.count >= max) {
             return Ok(());
         }
-        let left = limits.silence.map_or(POLL, |silence| silence.saturating_sub(last.elapsed()).min(POLL));
+        let left = limits.silence.map_or(POLL, |idle_timeout| idle_timeout.saturating_sub(last.elapsed()).min(POLL));
         let records = reader.poll(left).await?;
         if records.is_empty() {
-            if limits.silence.is_some_and(|silence| last.elapsed() >= silence) {
-                eprintln!("no record came for {} ms", limits.silence.unwrap_or_default().as_millis());
+            if limits.silence.is_some_and(|idle_timeout| last.elapsed() >= idle_timeout) {
+                eprintln!("no record arrived for {} ms", limits.silence.unwrap_or_default().as_millis());
                 return Ok(());
             }
             continue;
         }
         last = Instant::now();
         for record in records {
-            if limits.records.is_some_and(|max| printed.count >= max) {
+            if limits.records.is_some_and(|max| progress.count >= max) {
                 let key = (record.topic.to_string(), record.partition);
-                printed.unread.entry(key).or_insert(record.record.offset);
+                progress.unread.entry(key).or_insert(record.record.offset);
                 continue;
             }
-            printed.count += 1;
+            progress.count += 1;
             write(format, &record, limits.skips_errors, out)?;
         }
-        // Readers of a pipe wait for each record.
+        // Flush after each poll, because a reader on a pipe is waiting for the records.
         out.flush()?;
     }
 }

@@ -20,27 +20,27 @@ use line::LineFormat;
 const ABOUT: &str = "Send lines of standard input to a topic.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("topic", Takes::Value, "the topic"),
-    ("sync", Takes::Nothing, "wait for each record"),
+    ("topic", Takes::Value, "the topic to write to"),
+    ("sync", Takes::Nothing, "wait until each record is acknowledged"),
     ("compression-codec", Takes::Optional, "gzip [without a value], snappy, lz4, zstd or none"),
     ("batch-size", Takes::Value, "largest batch, in bytes"),
-    ("timeout", Takes::Value, "milliseconds that a record waits for others of its batch"),
+    ("timeout", Takes::Value, "milliseconds that a record waits for its batch to fill"),
     ("request-required-acks", Takes::Value, "0, 1 or all"),
-    ("request-timeout-ms", Takes::Value, "longest wait for one answer"),
-    ("max-block-ms", Takes::Value, "longest wait for the topic"),
-    ("max-memory-bytes", Takes::Value, "memory of records that are not sent"),
+    ("request-timeout-ms", Takes::Value, "timeout of one request"),
+    ("max-block-ms", Takes::Value, "timeout for fetching the topic metadata"),
+    ("max-memory-bytes", Takes::Value, "maximum memory for records that are not sent yet"),
     ("max-partition-memory-bytes", Takes::Value, "the same as --batch-size"),
-    ("message-send-max-retries", Takes::Value, "has no effect: delivery.timeout.ms decides"),
+    ("message-send-max-retries", Takes::Value, "has no effect: use delivery.timeout.ms"),
     ("retry-backoff-ms", Takes::Value, "has no effect"),
     ("metadata-expiry-ms", Takes::Value, "has no effect"),
     ("socket-buffer-size", Takes::Value, "has no effect"),
     ("command-config", Takes::Value, "properties file of the producer"),
     ("command-property", Takes::Values, "property of the producer: name=value"),
-    ("line-reader", Takes::Value, "only the default one"),
+    ("line-reader", Takes::Value, "only LineMessageReader is supported"),
     ("reader-property", Takes::Values, "parse.key=true, key.separator=, parse.headers=true, null.marker="),
     ("reader-config", Takes::Value, "properties file of the reader"),
 ];
-/// Options that stand for properties, and their defaults.
+/// Options that set a producer property: the option, the property and its default.
 const PROPERTIES: [(&str, &str, Option<&str>); 7] = [
     ("timeout", "linger.ms", Some("1000")),
     ("request-required-acks", "acks", Some("-1")),
@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failu
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let topic = options.required("topic")?;
     if let Some(class) = options.value("line-reader").filter(|class| !class.ends_with("LineMessageReader")) {
-        return Err(Failure::Failed(format!("{class} is a class of Java, and there is none here")));
+        return Err(Failure::Failed(format!("{class} is not a supported Java class")));
     }
     let properties = properties(&options)?;
     let mut format = options.value("reader-config").map(connect::read).transpose()?.unwrap_or_default();
@@ -78,7 +78,7 @@ pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failu
         }
     }
     producer.flush().await;
-    // Their reports follow right behind the deliveries.
+    // Let the reporting tasks run, now that all deliveries have completed.
     tokio::task::yield_now().await;
     Ok(())
 }
@@ -99,7 +99,7 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
     Ok(properties)
 }
 
-/// Says which records were not delivered. As with Apache Kafka that is no failure of the tool.
+/// Prints an error if a record is not delivered. As in Apache Kafka, this does not change the exit code.
 async fn report(delivery: Delivery, failures: Arc<AtomicU64>) {
     if let Err(error) = delivery.outcome().await {
         let count = failures.fetch_add(1, Ordering::Relaxed) + 1;
@@ -107,14 +107,14 @@ async fn report(delivery: Delivery, failures: Arc<AtomicU64>) {
     }
 }
 
-/// Lines of standard input without their ends, read on a thread of its own.
+/// Reads lines from standard input on a separate thread, and strips their line endings.
 fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, lines) = mpsc::channel(LINES_AHEAD);
     std::thread::spawn(move || {
-        let is_dialogue = io::stdin().is_terminal() && io::stdout().is_terminal();
+        let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
         let mut input = io::stdin().lock();
         loop {
-            if is_dialogue {
+            if is_interactive {
                 let mut out = io::stdout();
                 out.write_all(b">").and_then(|()| out.flush()).ok();
             }

@@ -1,6 +1,6 @@
-//! `kafka-consumer-groups`: lists, describes and deletes groups of consumers, and sets their offsets.
+//! `kafka-consumer-groups`: lists, describes and deletes consumer groups, and resets their offsets.
 //!
-//! As with Apache Kafka a group that does not exist is an `Error:` in the output, and exit code 0.
+//! As in Apache Kafka, a group that does not exist prints `Error:` but exits with code 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -27,33 +27,33 @@ const SPECS: &[Spec] = &[
     ("describe", Takes::Nothing, "describe groups: offsets and lag"),
     ("delete", Takes::Nothing, "delete groups without members"),
     ("reset-offsets", Takes::Nothing, "set offsets of groups without members"),
-    ("delete-offsets", Takes::Nothing, "forget offsets of topics"),
-    ("validate-regex", Takes::Value, "say whether this is a regular expression"),
+    ("delete-offsets", Takes::Nothing, "delete the committed offsets of topics"),
+    ("validate-regex", Takes::Value, "check whether a regular expression is valid"),
     ("group", Takes::Values, "the group"),
     ("all-groups", Takes::Nothing, "every group"),
     ("topic", Takes::Values, "a topic, or some of its partitions: topic:0,1"),
-    ("all-topics", Takes::Nothing, "every topic with an offset"),
-    ("timeout", Takes::Value, "longest wait for the cluster, in milliseconds [30000]"),
-    ("members", Takes::Nothing, "describe: the members"),
-    ("offsets", Takes::Nothing, "describe: the offsets"),
-    ("state", Takes::Optional, "describe, list: the states; list: only groups in these"),
-    ("type", Takes::Optional, "list: the types, and only groups of these"),
-    ("verbose", Takes::Nothing, "describe: more columns"),
+    ("all-topics", Takes::Nothing, "every topic with a committed offset"),
+    ("timeout", Takes::Value, "timeout for requests to the cluster, in milliseconds [30000]"),
+    ("members", Takes::Nothing, "describe: show the members"),
+    ("offsets", Takes::Nothing, "describe: show the offsets"),
+    ("state", Takes::Optional, "describe, list: show the state; list: filter by the given states"),
+    ("type", Takes::Optional, "list: show the type, and filter by the given types"),
+    ("verbose", Takes::Nothing, "describe: show more columns"),
     ("dry-run", Takes::Nothing, "reset-offsets: only show the new offsets"),
-    ("execute", Takes::Nothing, "reset-offsets: set them"),
-    ("export", Takes::Nothing, "reset-offsets: print them as CSV"),
-    ("to-earliest", Takes::Nothing, "to the first record"),
-    ("to-latest", Takes::Nothing, "behind the last record"),
-    ("to-current", Takes::Nothing, "to where they are"),
-    ("to-offset", Takes::Value, "to this offset"),
-    ("shift-by", Takes::Value, "by so many records"),
-    ("to-datetime", Takes::Value, "to a time: YYYY-MM-DDTHH:mm:SS.sss"),
-    ("by-duration", Takes::Value, "to a time so long ago: PnDTnHnMnS"),
-    ("from-file", Takes::Value, "to the offsets of a CSV file"),
+    ("execute", Takes::Nothing, "reset-offsets: apply the new offsets"),
+    ("export", Takes::Nothing, "reset-offsets: print the new offsets as CSV"),
+    ("to-earliest", Takes::Nothing, "reset to the earliest offset"),
+    ("to-latest", Takes::Nothing, "reset to the latest offset"),
+    ("to-current", Takes::Nothing, "reset to the current offset"),
+    ("to-offset", Takes::Value, "reset to this offset"),
+    ("shift-by", Takes::Value, "shift the offsets by this many records"),
+    ("to-datetime", Takes::Value, "reset to a time: YYYY-MM-DDTHH:mm:SS.sss"),
+    ("by-duration", Takes::Value, "reset to this duration before now: PnDTnHnMnS"),
+    ("from-file", Takes::Value, "reset to the offsets in a CSV file"),
 ];
 const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
-/// What stands for a value that there is not.
+/// The placeholder for a missing value.
 const MISSING: &str = "-";
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -119,17 +119,17 @@ fn validate(pattern: &str, out: &mut Out) -> Result<(), Failure> {
     Ok(writeln!(out, "The regular expression `{pattern}` is {verdict}.")?)
 }
 
-/// Groups of consumers, and those that only commit offsets.
+/// Returns the consumer groups, including groups that only commit offsets.
 async fn consumer_groups(cluster: &Cluster) -> Result<Vec<GroupListing>, ClientError> {
     let groups = cluster.ask(async || cluster.admin.list_groups().await).await?;
-    let is_of_consumers = |group: &GroupListing| {
+    let is_consumer_group = |group: &GroupListing| {
         ["consumer", ""].contains(&&*group.protocol_type)
             && !["share", "streams"].contains(&&*group.kind.to_lowercase())
     };
-    Ok(groups.into_iter().filter(is_of_consumers).collect())
+    Ok(groups.into_iter().filter(is_consumer_group).collect())
 }
 
-/// The groups of `--group` or `--all-groups`.
+/// Returns the groups that `--group` or `--all-groups` selects.
 async fn wanted(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, ClientError> {
     if options.has("all-groups") {
         return Ok(consumer_groups(cluster).await?.into_iter().map(|group| group.id).collect());
@@ -148,12 +148,12 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
         let message = format!("Invalid types list '{unknown}'. Valid types are: Classic, Consumer");
         return Err(Failure::Usage(message));
     }
-    let is_wanted = |group: &GroupListing| {
+    let matches_filters = |group: &GroupListing| {
         let has =
-            |wanted: &[String], value: &str| wanted.is_empty() || wanted.contains(&value.to_lowercase());
+            |allowed: &[String], value: &str| allowed.is_empty() || allowed.contains(&value.to_lowercase());
         has(&states, &group.state) && has(&types, &group.kind)
     };
-    let groups: Vec<_> = groups.into_iter().filter(is_wanted).collect();
+    let groups: Vec<_> = groups.into_iter().filter(matches_filters).collect();
     if !options.has("state") && !options.has("type") {
         groups.iter().try_for_each(|group| writeln!(out, "{}", group.id))?;
         return Ok(());
@@ -177,7 +177,7 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
     Ok(())
 }
 
-/// What went wrong, with the class of the exception.
+/// Converts an error to a failure whose message includes the Java exception class.
 fn described(error: ClientError) -> Failure {
     Failure::Failed(java::cause(&error))
 }
@@ -217,16 +217,16 @@ fn print_deleted(
     Ok(())
 }
 
-/// The partitions that `--topic` names: a whole topic, or some of it by `topic:0,1`.
+/// Returns the partitions that `--topic` selects: a whole topic, or the partitions listed as `topic:0,1`.
 async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<TopicPartition>, Failure> {
     let mut partitions = BTreeSet::new();
     for argument in options.values("topic") {
         if let Some((topic, indexes)) = argument.split_once(':') {
             for index in indexes.split(',') {
-                let wrong = |_| {
+                let invalid = |_| {
                     Failure::Usage(format!("Invalid partition '{index}' specified in topic arg '{argument}'"))
                 };
-                partitions.insert((topic.to_owned(), PartitionIndex(index.trim().parse().map_err(wrong)?)));
+                partitions.insert((topic.to_owned(), PartitionIndex(index.trim().parse().map_err(invalid)?)));
             }
             continue;
         }
@@ -234,7 +234,7 @@ async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<Top
         let topics =
             cluster.ask(async || cluster.admin.describe_topics(&names).await).await.map_err(described)?;
         for topic in topics.into_values() {
-            let topic = topic.map_err(|refused| described(refused.into()))?;
+            let topic = topic.map_err(|rejection| described(rejection.into()))?;
             partitions.extend(topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index)));
         }
     }
@@ -247,13 +247,13 @@ async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     let deleted = cluster.ask(async || cluster.admin.delete_group_offsets(group, &partitions).await).await;
     let results = match deleted {
         Ok(results) => results,
-        Err(ClientError::Refused(refused)) => {
-            writeln!(out, "\nError: {}", java::message(&refused))?;
-            partitions.iter().map(|partition| (partition.clone(), Err(refused.clone()))).collect()
+        Err(ClientError::Refused(rejection)) => {
+            writeln!(out, "\nError: {}", java::message(&rejection))?;
+            partitions.iter().map(|partition| (partition.clone(), Err(rejection.clone()))).collect()
         }
         Err(error) => return Err(described(error)),
     };
-    let failure = results.values().find_map(|result| result.as_ref().err()).map(|refused| refused.code);
+    let failure = results.values().find_map(|result| result.as_ref().err()).map(|rejection| rejection.code);
     match failure {
         None => writeln!(out, "Request succeeded for deleting offsets from group {group}.")?,
         Some(ErrorCode::GroupSubscribedToTopic | ErrorCode::UnknownTopicOrPartition) => {
@@ -273,7 +273,7 @@ fn print_results(
     for ((topic, index), result) in results {
         let status = match result {
             Ok(()) => "Successful".to_owned(),
-            Err(refused) => format!("Error: {}", java::exception(refused)),
+            Err(rejection) => format!("Error: {}", java::exception(rejection)),
         };
         write!(out, "\n{topic:<width$} {:<10} {status:<15}", index.to_string())?;
     }

@@ -1,4 +1,4 @@
-//! `kafka-delegation-tokens`: logins that users lend for a while.
+//! `kafka-delegation-tokens`: creates, renews, expires and describes delegation tokens.
 
 use std::io::Write as _;
 
@@ -26,23 +26,23 @@ const ABOUT: &str = "Create, renew, expire or describe delegation tokens.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
-    ("create", Takes::Nothing, "make a token"),
-    ("renew", Takes::Nothing, "let one live longer"),
-    ("expire", Takes::Nothing, "let one end earlier"),
+    ("create", Takes::Nothing, "create a token"),
+    ("renew", Takes::Nothing, "renew a token"),
+    ("expire", Takes::Nothing, "expire a token"),
     ("describe", Takes::Nothing, "show tokens with their secrets"),
-    ("owner-principal", Takes::Values, "whose token: User:alice"),
-    ("renewer-principal", Takes::Values, "who else may renew it"),
+    ("owner-principal", Takes::Values, "owner of the token: User:alice"),
+    ("renewer-principal", Takes::Values, "another principal that may renew the token"),
     (
         "max-life-time-period",
         Takes::Value,
-        "milliseconds it lives, renewals included; -1 for as long as may be",
+        "maximum lifetime in milliseconds, including renewals; -1 for the broker's limit",
     ),
-    ("renew-time-period", Takes::Value, "milliseconds until it expires; -1 for the broker's default"),
-    ("expiry-time-period", Takes::Value, "milliseconds until it expires; -1 for at once"),
+    ("renew-time-period", Takes::Value, "milliseconds until the token expires; -1 for the broker's default"),
+    ("expiry-time-period", Takes::Value, "milliseconds until the token expires; -1 for immediately"),
     ("hmac", Takes::Value, "the secret of the token"),
 ];
 
-/// A type and a name: `User` and `alice`.
+/// A principal type and name, such as `User` and `alice`.
 type Principal = (ByteString, ByteString);
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -60,7 +60,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
 }
 
-/// Options that go together, and those that do not.
+/// Validates the combination of options.
 fn check(options: &Options) -> Result<(), Failure> {
     let (renewal, expiry, lifetime) = ("renew-time-period", "expiry-time-period", "max-life-time-period");
     let rules: [(&str, &[&str], &[&'static str]); 4] = [
@@ -80,19 +80,19 @@ async fn create(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
     let (owners, renewers) =
         (principals(options, "owner-principal")?, principals(options, "renewer-principal")?);
     let lifetime_ms = number(options, "max-life-time-period")?;
-    let shown = listed(renewers.iter().cloned());
+    let formatted = listed(renewers.iter().cloned());
     writeln!(
         out,
-        "Calling create token operation with renewers :{shown} , max-life-time-period :{lifetime_ms}"
+        "Calling create token operation with renewers :{formatted} , max-life-time-period :{lifetime_ms}"
     )?;
     let (owner_principal_type, owner_principal_name) = owners.into_iter().next().unzip();
-    let named = renewers.iter().cloned();
-    let named =
-        named.map(|(principal_type, principal_name)| CreatableRenewers { principal_type, principal_name });
+    let request_renewers = renewers.iter().cloned();
+    let request_renewers =
+        request_renewers.map(|(principal_type, principal_name)| CreatableRenewers { principal_type, principal_name });
     let request = CreateDelegationTokenRequest {
         owner_principal_type,
         owner_principal_name,
-        renewers: named.collect(),
+        renewers: request_renewers.collect(),
         max_lifetime_ms: lifetime_ms,
     };
     let response = cluster.admin.connection().await.map_err(exception)?.send(&request).await;
@@ -206,7 +206,7 @@ fn principals(options: &Options, name: &str) -> Result<Vec<Principal>, Failure> 
     options.values(name).map(parse).collect()
 }
 
-/// As Java prints a list.
+/// Formats principals as Java prints a list.
 fn listed(principals: impl Iterator<Item = Principal>) -> String {
     let principals: Vec<String> = principals.map(|(kind, name)| format!("{kind}:{name}")).collect();
     format!("[{}]", principals.join(", "))
@@ -217,21 +217,21 @@ fn number(options: &Options, name: &str) -> Result<i64, Failure> {
     Ok(options.number(name)?.unwrap_or_default())
 }
 
-/// The secret of a token, as it was written and as it is.
+/// Returns the token's HMAC, both as given on the command line and decoded.
 fn secret(options: &Options) -> Result<(&str, bytes::Bytes), Failure> {
     let text = options.required("hmac")?;
     let hmac = BASE64_STANDARD.decode(text);
-    let hmac = hmac.map_err(|error| Failure::Failed(format!("{text} is no secret of a token: {error}")))?;
+    let hmac = hmac.map_err(|error| Failure::Failed(format!("{text} is not a valid token HMAC: {error}")))?;
     Ok((text, hmac.into()))
 }
 
-/// A time of this machine's zone, to the minute.
+/// Formats a timestamp in the local time zone, to the minute.
 fn date(ms: i64) -> String {
     let time = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX);
     time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M").to_string()
 }
 
-/// An exception, as Java prints it.
+/// Formats an error as Java prints the corresponding exception.
 fn exception(error: impl Into<ClientError>) -> Failure {
     Failure::Failed(java::cause(&error.into()))
 }

@@ -28,7 +28,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let mut before = BTreeMap::new();
     for (partition, entry) in partitions::read(options.required("offset-json-file")?)? {
         let offset = entry.get("offset").and_then(Value::as_i64);
-        let offset = offset.ok_or_else(|| Failure::Failed(format!("{entry} names no offset")))?;
+        let offset = offset.ok_or_else(|| Failure::Failed(format!("{entry} has no offset")))?;
         before.insert(partition, Offset(offset));
     }
     writeln!(out, "Executing records delete operation")?;
@@ -37,8 +37,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     for ((topic, index), result) in deleted {
         match result {
             Ok(start) => writeln!(out, "partition: {topic}-{index}\tlow_watermark: {start}")?,
-            Err(refused) => {
-                writeln!(out, "partition: {topic}-{index}\terror: {}", java::exception(&refused))?;
+            Err(rejection) => {
+                writeln!(out, "partition: {topic}-{index}\terror: {}", java::exception(&rejection))?;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `kafka-dump-log`: what the files of a partition hold.
+//! `kafka-dump-log`: prints the contents of a partition's files.
 
 use std::fs::File;
 use std::io::{BufReader, Read, Write as _};
@@ -13,18 +13,18 @@ use crate::Out;
 use crate::failure::Failure;
 use crate::options::{Options, Spec, Takes};
 
-const ABOUT: &str = "Print what the files of a partition hold.";
+const ABOUT: &str = "Print the contents of a partition's files.";
 const SPECS: &[Spec] = &[
     ("files", Takes::Value, "files to print: a.log,b.index"),
-    ("print-data-log", Takes::Nothing, "keys and values of the records, too"),
-    ("deep-iteration", Takes::Nothing, "each record, not only each batch"),
-    ("max-bytes", Takes::Value, "stop after so many bytes of batches"),
-    ("skip-record-metadata", Takes::Nothing, "of records only keys and values"),
+    ("print-data-log", Takes::Nothing, "also print the keys and values of the records"),
+    ("deep-iteration", Takes::Nothing, "print each record, not only each batch"),
+    ("max-bytes", Takes::Value, "stop after this many bytes of batches"),
+    ("skip-record-metadata", Takes::Nothing, "print only the keys and values of records"),
     ("verify-index-only", Takes::Nothing, "do not print the entries of indexes"),
-    ("index-sanity-check", Takes::Nothing, "only check that indexes are whole"),
+    ("index-sanity-check", Takes::Nothing, "only check that indexes are intact"),
 ];
 
-/// What is printed of each record.
+/// Selects which parts of the records are printed.
 #[derive(Debug, Clone, Copy)]
 struct View {
     records: bool,
@@ -65,7 +65,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     Ok(())
 }
 
-/// The offset in the name of a file.
+/// Returns the base offset in a file name.
 fn base_offset(path: &Path) -> i64 {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     name.split(['.', '-']).next().and_then(|digits| digits.parse().ok()).unwrap_or(0)
@@ -99,7 +99,7 @@ fn dump_batches(
     Ok(())
 }
 
-/// The next batch, if the rest of the file holds a whole one.
+/// Reads the next batch, if the rest of the file contains a complete one.
 fn next_batch(reader: &mut impl Read, left: u64) -> Result<Option<RecordBatch>, Failure> {
     let mut bytes = vec![0; BATCH_HEADER_BYTES];
     if left < bytes.len() as u64 {
@@ -212,7 +212,7 @@ fn print_metadata(header: &BatchHeader, record: &Record, out: &mut Out) -> Resul
     Ok(())
 }
 
-/// Big-endian integers of a file, one after the other.
+/// Reads consecutive big-endian integers from a file.
 struct Numbers<'a, R>(&'a mut R);
 
 impl<R: Read> Numbers<'_, R> {
@@ -235,7 +235,7 @@ impl<R: Read> Numbers<'_, R> {
     }
 }
 
-/// Entries of an index: 8 bytes for offsets, 12 for times.
+/// Prints the entries of an index. An offset index has 8 bytes per entry, and a time index has 12.
 fn dump_index(
     path: &Path,
     reader: &mut impl Read,
@@ -254,7 +254,7 @@ fn dump_index(
         let timestamp = if kind == "index" { None } else { Some(entry.i64()?) };
         let offset = base + i64::from(entry.i32()?);
         if offset == base && number > 0 {
-            // The rest is room for more.
+            // The rest of the file is preallocated space.
             break;
         }
         match timestamp {

@@ -1,4 +1,4 @@
-//! How a tool fails, and the exit code that comes of it.
+//! The errors of the tools, and their exit codes.
 
 use std::io;
 use std::process::ExitCode;
@@ -9,20 +9,20 @@ use crate::java;
 
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The tool was called in a wrong way, or asked how it is called.
+    /// The arguments are invalid, or the user asked for help.
     Usage(String),
-    /// It did not do what it was asked for.
+    /// The operation failed.
     Failed(String),
-    /// The same, and the output says why.
+    /// The operation failed, and the tool has already printed the reason.
     Said,
-    /// The same, of a command of our own.
+    /// A usage error or help request in one of Milena's own commands.
     Clap(clap::Error),
-    /// Nobody reads the output any more.
+    /// Standard output was closed by its reader.
     Closed,
 }
 
 impl Failure {
-    /// Says what is wrong on standard error.
+    /// Prints the error to standard error, and returns the exit code.
     pub(crate) fn report(self, tool: &str) -> ExitCode {
         match self {
             Self::Usage(message) => eprintln!("{message}\nTry {tool} --help"),
@@ -36,7 +36,7 @@ impl Failure {
         ExitCode::FAILURE
     }
 
-    /// What is wrong, in one line.
+    /// Returns the error message, which is empty for variants without one.
     pub(crate) fn message(&self) -> &str {
         match self {
             Self::Usage(message) | Self::Failed(message) => message,
@@ -48,15 +48,15 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(refused) => refused.into(),
+            ClientError::Refused(rejection) => rejection.into(),
             error => Self::Failed(error.to_string()),
         }
     }
 }
 
 impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Self {
-        Self::Failed(java::message(&refused))
+    fn from(rejection: Refused) -> Self {
+        Self::Failed(java::message(&rejection))
     }
 }
 

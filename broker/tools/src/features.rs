@@ -17,14 +17,14 @@ use crate::{Out, java};
 const ABOUT: &str = "Commands: describe, upgrade, downgrade, disable, version-mapping, feature-dependencies.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("bootstrap-controller", Takes::Value, "controllers to ask in place of brokers"),
+    ("bootstrap-controller", Takes::Value, "connect to these controllers instead of brokers"),
     options::CLUSTER[1],
-    ("node-id", Takes::Value, "describe: ask this node"),
-    ("metadata", Takes::Value, "the release of the metadata records, such as 4.3-IV0"),
-    ("release-version", Takes::Value, "the release whose levels all features get"),
-    ("feature", Takes::Values, "feature=level, or disable: the feature"),
-    ("unsafe", Takes::Nothing, "lower levels even if metadata is lost"),
-    ("dry-run", Takes::Nothing, "only say what could be done"),
+    ("node-id", Takes::Value, "describe: query this node"),
+    ("metadata", Takes::Value, "the metadata version, such as 4.3-IV0"),
+    ("release-version", Takes::Value, "set all features to the levels of this release"),
+    ("feature", Takes::Values, "feature=level; for disable, only the feature name"),
+    ("unsafe", Takes::Nothing, "allow a downgrade even if metadata is lost"),
+    ("dry-run", Takes::Nothing, "only validate the change"),
 ];
 const LIMIT_MS: i32 = 60_000;
 
@@ -85,33 +85,33 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
     Ok(())
 }
 
-/// The levels that are asked for.
+/// Returns the feature levels that the options request.
 fn wanted(options: &Options, command: &str) -> Result<BTreeMap<String, i16>, Failure> {
-    let mut wanted = BTreeMap::new();
+    let mut requested = BTreeMap::new();
     if let Some(release) = options.value("release-version") {
         if options.has("metadata") || options.has("feature") {
             let message = "Can not specify `release-version` with other feature flags.";
             return Err(Failure::Failed(message.to_owned()));
         }
         let level = releases::level(release)?;
-        wanted.insert(METADATA_VERSION.to_owned(), level);
+        requested.insert(METADATA_VERSION.to_owned(), level);
         let features = releases::features(level).filter(|(_, level)| command != "upgrade" || *level > 0);
-        wanted.extend(features.map(|(name, level)| (name.to_owned(), level)));
+        requested.extend(features.map(|(name, level)| (name.to_owned(), level)));
     }
     if let Some(release) = options.value("metadata") {
-        wanted.insert(METADATA_VERSION.to_owned(), releases::level(release)?);
+        requested.insert(METADATA_VERSION.to_owned(), releases::level(release)?);
     }
     for feature in options.values("feature") {
         let (name, level) =
             if command == "disable" { (feature.to_owned(), 0) } else { releases::parse(feature)? };
-        if wanted.insert(name.clone(), level).is_some() {
+        if requested.insert(name.clone(), level).is_some() {
             return Err(Failure::Failed(format!("Feature {name} was specified more than once.")));
         }
     }
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Err(Failure::Failed(format!("You must specify at least one feature to {command}")));
     }
-    Ok(wanted)
+    Ok(requested)
 }
 
 async fn update(
@@ -120,7 +120,7 @@ async fn update(
     (command, upgrade_type): (&str, i8),
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let wanted = wanted(options, command)?;
+    let requested = wanted(options, command)?;
     let update = |(name, level): (&String, &i16)| FeatureUpdateKey {
         feature: name.as_str().into(),
         max_version_level: *level,
@@ -130,24 +130,24 @@ async fn update(
     let is_dry = options.has("dry-run");
     let request = UpdateFeaturesRequest {
         timeout_ms: LIMIT_MS,
-        feature_updates: wanted.iter().map(update).collect(),
+        feature_updates: requested.iter().map(update).collect(),
         validate_only: is_dry,
     };
     let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await;
-    let refused = match response {
+    let rejection = match response {
         Ok(response) => match ErrorCode::from(response.error_code) {
             ErrorCode::None => None,
             code => Some(Refused { code, message: response.error_message.map(|text| text.to_string()) }),
         },
-        Err(ClientError::Refused(refused)) => Some(refused),
+        Err(ClientError::Refused(rejection)) => Some(rejection),
         Err(error) => return Err(error.into()),
     };
-    for (name, level) in &wanted {
+    for (name, level) in &requested {
         let target = if command == "disable" { String::new() } else { format!(" to {level}") };
-        match &refused {
-            Some(refused) => {
+        match &rejection {
+            Some(rejection) => {
                 let helper = if is_dry { "Can not" } else { "Could not" };
-                writeln!(out, "{helper} {command} {name}{target}. {}", java::message(refused))?;
+                writeln!(out, "{helper} {command} {name}{target}. {}", java::message(rejection))?;
             }
             None => {
                 let verb = if is_dry { "can be" } else { "was" };
@@ -155,9 +155,9 @@ async fn update(
             }
         }
     }
-    match refused {
+    match rejection {
         Some(_) => {
-            let count = wanted.len();
+            let count = requested.len();
             Err(Failure::Failed(format!("{count} out of {count} operation(s) failed.")))
         }
         None => Ok(()),

@@ -1,4 +1,4 @@
-//! `kafka-get-offsets`: where partitions begin or end, a line for each: `topic:partition:offset`.
+//! `kafka-get-offsets`: prints an offset for each partition, as `topic:partition:offset`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -18,9 +18,9 @@ const SPECS: &[Spec] = &[
     options::CLUSTER[1],
     ("topic-partitions", Takes::Value, "patterns: topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3"),
     ("topic", Takes::Value, "a regular expression for topics"),
-    ("partitions", Takes::Value, "numbers of partitions: 0,1"),
+    ("partitions", Takes::Value, "partition numbers: 0,1"),
     ("time", Takes::Value, "latest (-1), earliest (-2), max-timestamp (-3), or milliseconds since 1970"),
-    ("exclude-internal-topics", Takes::Nothing, "leave the cluster's own topics out"),
+    ("exclude-internal-topics", Takes::Nothing, "exclude internal topics"),
 ];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -33,7 +33,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let rules = rules(&options)?;
     let cluster = Cluster::of(&options, "GetOffsetShell")?;
     let topics = cluster.ask(async || cluster.admin.list_topics().await).await?;
-    let is_wanted = |(topic, index): &TopicPartition| {
+    let is_selected = |(topic, index): &TopicPartition| {
         rules.iter().any(|rule| rule.matches(topic, *index))
             && !(options.has("exclude-internal-topics") && java::is_internal(topic))
     };
@@ -41,12 +41,12 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let name = topic.name;
         topic.partitions.into_iter().map(move |partition| (name.clone(), partition.index))
     });
-    let wanted: BTreeMap<_, _> = partitions.filter(is_wanted).map(|partition| (partition, spec)).collect();
-    if wanted.is_empty() {
+    let requested: BTreeMap<_, _> = partitions.filter(is_selected).map(|partition| (partition, spec)).collect();
+    if requested.is_empty() {
         let message = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::Failed(message.to_owned()));
     }
-    let found = cluster.admin.list_offsets(&wanted, false).await?;
+    let found = cluster.admin.list_offsets(&requested, false).await?;
     let mut lines: Vec<(String, String)> = Vec::new();
     for ((topic, index), found) in found {
         match found {
@@ -54,8 +54,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
                 lines.push((format!("{topic}-{index}"), format!("{topic}:{index}:{}", found.offset)));
             }
             Ok(_) => {}
-            Err(refused) => {
-                let reason = java::exception(&refused);
+            Err(rejection) => {
+                let reason = java::exception(&rejection);
                 eprintln!("Skip getting offsets for topic-partition {topic}-{index} due to error: {reason}");
             }
         }
@@ -83,10 +83,10 @@ fn spec(time: &str) -> Result<OffsetSpec, Failure> {
     })
 }
 
-/// Which partitions of which topics.
+/// Selects partitions by topic pattern and index ranges.
 struct Rule {
     topic: TopicPattern,
-    /// The first one, and the one behind the last.
+    /// Half-open ranges of partition indexes.
     indexes: Vec<(i32, i32)>,
 }
 
@@ -103,14 +103,14 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
         let one = |number: &str| number.parse::<i32>().map(|number| (number, number.saturating_add(1)));
         let indexes =
             numbers.map(|numbers| numbers.split(',').map(one).collect::<Result<Vec<_>, _>>()).transpose();
-        let wrong = |_| {
-            let given = options.value("partitions").unwrap_or_default();
+        let invalid = |_| {
+            let argument = options.value("partitions").unwrap_or_default();
             let message =
                 "--partitions expects a comma separated list of numeric partition ids, but received";
-            Failure::Failed(format!("{message}: {given}"))
+            Failure::Failed(format!("{message}: {argument}"))
         };
         let topic = TopicPattern::new(options.value("topic").unwrap_or(".*"))?;
-        return Ok(vec![Rule { topic, indexes: indexes.map_err(wrong)?.unwrap_or_else(|| vec![ALL]) }]);
+        return Ok(vec![Rule { topic, indexes: indexes.map_err(invalid)?.unwrap_or_else(|| vec![ALL]) }]);
     };
     let rule = |text: &str| {
         let (topic, range) = text.split_once(':').unwrap_or((text, ""));

@@ -1,4 +1,4 @@
-//! `kafka-groups`: the groups of a cluster, of every type.
+//! `kafka-groups`: lists the groups of all types.
 
 use std::io::Write as _;
 
@@ -20,7 +20,7 @@ const SPECS: &[Spec] = &[
     ("share", Takes::Nothing, "only share groups"),
     ("streams", Takes::Nothing, "only streams groups"),
 ];
-/// How types are written.
+/// Group types and their display names.
 const TYPES: [(&str, &str); 4] =
     [("classic", "Classic"), ("consumer", "Consumer"), ("share", "Share"), ("streams", "Streams")];
 

@@ -1,4 +1,4 @@
-//! What Kafka's tools print as Java does: exceptions, numbers, and patterns of topic names.
+//! Reproduces Java's behaviour for Kafka's tools: exception messages, number formatting and topic name patterns.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::failure::Failure;
 
-/// What an exception says where the broker gave no reason. Source: `Errors` of Apache Kafka.
+/// The default message of each exception, used if the broker sent none. Source: `Errors` of Apache Kafka.
 const MESSAGES: [(ErrorCode, &str); 36] = [
     (
         ErrorCode::UnknownServerError,
@@ -67,22 +67,22 @@ const MESSAGES: [(ErrorCode, &str); 36] = [
     (ErrorCode::BrokerIdNotRegistered, "The given broker ID was not registered."),
 ];
 
-/// The time of this machine.
+/// Returns the current wall-clock time.
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The text of an exception.
-pub(crate) fn message(refused: &Refused) -> String {
-    let known = MESSAGES.iter().find(|(code, _)| *code == refused.code);
-    let default = || known.map_or(refused.code.name(), |(_, message)| message).to_owned();
-    refused.message.clone().unwrap_or_else(default)
+/// Returns the message of the corresponding Java exception.
+pub(crate) fn message(rejection: &Refused) -> String {
+    let known = MESSAGES.iter().find(|(code, _)| *code == rejection.code);
+    let default = || known.map_or(rejection.code.name(), |(_, message)| message).to_owned();
+    rejection.message.clone().unwrap_or_else(default)
 }
 
-/// An exception with its class, as Java prints it.
-pub(crate) fn exception(refused: &Refused) -> String {
-    let class = match refused.code {
+/// Returns the class name and message of the corresponding Java exception.
+pub(crate) fn exception(rejection: &Refused) -> String {
+    let class = match rejection.code {
         ErrorCode::InvalidTopicException => "InvalidTopic".to_owned(),
         ErrorCode::TopicAlreadyExists => "TopicExists".to_owned(),
         ErrorCode::NonEmptyGroup => "GroupNotEmpty".to_owned(),
@@ -94,13 +94,13 @@ pub(crate) fn exception(refused: &Refused) -> String {
         ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication".to_owned(),
         code => code.name().split('_').map(capitalized).collect(),
     };
-    format!("org.apache.kafka.common.errors.{class}Exception: {}", message(refused))
+    format!("org.apache.kafka.common.errors.{class}Exception: {}", message(rejection))
 }
 
-/// The cause of a failed call, as Java prints it.
+/// Formats the cause of a failed call as Java prints it.
 pub(crate) fn cause(error: &ClientError) -> String {
     match error {
-        ClientError::Refused(refused) => exception(refused),
+        ClientError::Refused(rejection) => exception(rejection),
         error => format!("org.apache.kafka.common.errors.TimeoutException: {error}"),
     }
 }
@@ -109,7 +109,7 @@ fn capitalized(word: &str) -> String {
     word[..1].to_owned() + &word[1..].to_lowercase()
 }
 
-/// A number as Java prints a `double`.
+/// Formats a number as Java prints a `double`.
 pub(crate) fn double(value: f64) -> String {
     let size = value.abs();
     if size == 0.0 || (1e-3..1e7).contains(&size) || !value.is_finite() {
@@ -125,7 +125,7 @@ pub(crate) fn double(value: f64) -> String {
     format!("{digits}{point}E{exponent}")
 }
 
-/// Topic names as tools select them: a regular expression for the whole name, in which a comma means "or".
+/// A topic filter as in Kafka's tools: a regular expression that must match the whole name. A comma means "or".
 #[derive(Debug)]
 pub(crate) struct TopicPattern(Regex);
 
@@ -133,8 +133,8 @@ impl TopicPattern {
     pub(crate) fn new(pattern: &str) -> Result<Self, Failure> {
         let text = pattern.trim().replace(',', "|").replace(' ', "");
         let text = text.trim_matches(['"', '\'']);
-        let wrong = |error| Failure::Failed(format!("{pattern} is an invalid regex: {error}"));
-        Regex::new(&format!("^(?:{text})$")).map(Self).map_err(wrong)
+        let invalid = |error| Failure::Failed(format!("{pattern} is an invalid regex: {error}"));
+        Regex::new(&format!("^(?:{text})$")).map(Self).map_err(invalid)
     }
 
     pub(crate) fn matches(&self, topic: &str) -> bool {
@@ -142,7 +142,7 @@ impl TopicPattern {
     }
 }
 
-/// Whether a topic is the cluster's own.
+/// Returns whether `topic` is an internal topic.
 pub(crate) fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
@@ -153,17 +153,17 @@ mod tests {
 
     #[test]
     fn exceptions_have_the_names_of_java() {
-        let refused = |code, message: Option<&str>| Refused { code, message: message.map(ToOwned::to_owned) };
+        let rejection = |code, message: Option<&str>| Refused { code, message: message.map(ToOwned::to_owned) };
         let table = [
             (
-                refused(ErrorCode::GroupIdNotFound, None),
+                rejection(ErrorCode::GroupIdNotFound, None),
                 "GroupIdNotFoundException: The group id does not exist.",
             ),
-            (refused(ErrorCode::NonEmptyGroup, Some("no")), "GroupNotEmptyException: no"),
-            (refused(ErrorCode::TopicAlreadyExists, Some("no")), "TopicExistsException: no"),
+            (rejection(ErrorCode::NonEmptyGroup, Some("no")), "GroupNotEmptyException: no"),
+            (rejection(ErrorCode::TopicAlreadyExists, Some("no")), "TopicExistsException: no"),
         ];
-        for (refused, printed) in table {
-            assert_eq!(exception(&refused), format!("org.apache.kafka.common.errors.{printed}"));
+        for (rejection, printed) in table {
+            assert_eq!(exception(&rejection), format!("org.apache.kafka.common.errors.{printed}"));
         }
     }
 

@@ -1,4 +1,4 @@
-//! `kafka-leader-election`: gives partitions their preferred leader back, or any leader at all.
+//! `kafka-leader-election`: triggers preferred or unclean leader elections.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -17,11 +17,11 @@ const ABOUT: &str = "Elect leaders of partitions.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
-    ("election-type", Takes::Value, "preferred, or unclean: also a replica that lacks records"),
-    ("all-topic-partitions", Takes::Nothing, "of every partition"),
-    ("topic", Takes::Value, "of a partition of this topic"),
-    ("partition", Takes::Value, "the number of that partition"),
-    ("path-to-json-file", Takes::Value, r#"of these: {"partitions": [{"topic": "foo", "partition": 1}]}"#),
+    ("election-type", Takes::Value, "preferred, or unclean (may elect a replica that lacks records)"),
+    ("all-topic-partitions", Takes::Nothing, "elect leaders for all partitions"),
+    ("topic", Takes::Value, "the topic of the partition"),
+    ("partition", Takes::Value, "the partition number"),
+    ("path-to-json-file", Takes::Value, r#"file with the partitions: {"partitions": [{"topic": "foo", "partition": 1}]}"#),
 ];
 const LIMIT_MS: i32 = 30_000;
 
@@ -31,11 +31,11 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let election_type = match &*options.required("election-type")?.to_lowercase() {
         "preferred" => 0,
         "unclean" => 1,
-        other => return Err(Failure::Usage(format!("{other} is no election type: preferred or unclean"))),
+        other => return Err(Failure::Usage(format!("{other} is not an election type: use preferred or unclean"))),
     };
     let scope = options.one_of(&["topic", "all-topic-partitions", "path-to-json-file"])?;
     if (scope == "topic") != options.has("partition") {
-        return Err(Failure::Usage("--topic and --partition belong together".to_owned()));
+        return Err(Failure::Usage("--topic and --partition must be used together".to_owned()));
     }
     let request = ElectLeadersRequest {
         election_type,
@@ -47,13 +47,13 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     if !code.is_none() {
         return Err(Refused { code, message: None }.into());
     }
-    let (mut elected, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut elected, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for topic in response.replica_election_results {
         for result in topic.partition_result {
             let name = format!("{}-{}", topic.topic, result.partition_id);
             match ErrorCode::from(result.error_code) {
                 ErrorCode::None => elected.push(name),
-                ErrorCode::ElectionNotNeeded => needless.push(name),
+                ErrorCode::ElectionNotNeeded => not_needed.push(name),
                 code => {
                     let message = result.error_message.map(|text| text.to_string());
                     failed.push((name, Refused { code, message }));
@@ -66,11 +66,11 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let partitions = elected.join(", ");
         writeln!(out, "Successfully completed leader election ({kind}) for partitions {partitions}")?;
     }
-    if !needless.is_empty() {
-        writeln!(out, "Valid replica already elected for partitions {}", needless.join(", "))?;
+    if !not_needed.is_empty() {
+        writeln!(out, "Valid replica already elected for partitions {}", not_needed.join(", "))?;
     }
-    for (name, refused) in &failed {
-        let reason = java::exception(refused);
+    for (name, rejection) in &failed {
+        let reason = java::exception(rejection);
         writeln!(out, "Error completing leader election ({kind}) for partition: {name}: {reason}")?;
     }
     if failed.is_empty() {
@@ -79,7 +79,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     Err(Failure::Failed(format!("{} replica(s) could not be elected", failed.len())))
 }
 
-/// `None` for every partition.
+/// Returns the partitions that the options select. `None` means all partitions.
 fn wanted(options: &Options, scope: &str) -> Result<Option<Vec<TopicPartitions>>, Failure> {
     let one = |topic: &str, partitions: Vec<i32>| TopicPartitions { topic: topic.into(), partitions };
     Ok(match scope {

@@ -1,4 +1,4 @@
-//! `kafka-log-dirs`: what the log directories of brokers hold, as JSON.
+//! `kafka-log-dirs`: prints the contents of the brokers' log directories as JSON.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
 use crate::{Out, java};
 
-const ABOUT: &str = "Show what the log directories of brokers hold.";
+const ABOUT: &str = "Show the partitions in the log directories of brokers.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
@@ -31,30 +31,30 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
     let listed = |name| options.value(name).unwrap_or_default().split(',').filter(|entry| !entry.is_empty());
     let topics: BTreeSet<&str> = listed("topic-list").collect();
-    let wanted: Result<BTreeSet<i32>, _> = listed("broker-list").map(str::parse).collect();
-    let wanted = wanted.map_err(|error| Failure::Usage(format!("--broker-list: {error}")))?;
+    let requested: Result<BTreeSet<i32>, _> = listed("broker-list").map(str::parse).collect();
+    let requested = requested.map_err(|error| Failure::Usage(format!("--broker-list: {error}")))?;
     let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
     let existing: BTreeSet<i32> =
         described.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id.0).collect();
     let joined = |ids: &mut dyn Iterator<Item = &i32>| ids.map(i32::to_string).collect::<Vec<_>>().join(",");
-    if !wanted.is_subset(&existing) {
+    if !requested.is_subset(&existing) {
         return Err(Failure::Failed(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
-            joined(&mut wanted.difference(&existing)),
+            joined(&mut requested.difference(&existing)),
             joined(&mut existing.iter())
         )));
     }
-    let brokers = if wanted.is_empty() { existing } else { wanted };
+    let brokers = if requested.is_empty() { existing } else { requested };
     writeln!(out, "Querying brokers for log directories information")?;
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for broker in &brokers {
         let request = DescribeLogDirsRequest { topics: None };
         let response = cluster.admin.broker(NodeId(*broker)).await?.send(&request).await?;
         let dirs: Vec<Value> = response.results.into_iter().map(|dir| directory(dir, &topics)).collect();
-        answers.push(json!({"broker": broker, "logDirs": dirs}));
+        results.push(json!({"broker": broker, "logDirs": dirs}));
     }
     writeln!(out, "Received log directory information from brokers {}", joined(&mut brokers.iter()))?;
-    Ok(writeln!(out, "{}", json!({"version": 1, "brokers": answers}))?)
+    Ok(writeln!(out, "{}", json!({"version": 1, "brokers": results}))?)
 }
 
 fn directory(dir: DescribeLogDirsResult, topics: &BTreeSet<&str>) -> Value {

@@ -1,9 +1,8 @@
-//! Kafka's command-line tools and the broker in one program: the name by which it is called says which one it is, with
-//! `.sh` or without.
-//! `milena kafka-topics ...` works too, and `milena topic ...` and others are commands of our own.
+//! Kafka's command-line tools and the broker in one program. The name of the executable, with or without `.sh`, selects the tool.
+//! `milena kafka-topics ...` also works. `milena topic ...` and similar commands are Milena's own.
 //!
-//! Options, results and exit codes are Kafka's. Standard output has results alone; everything else goes to standard error.
-//! Variables of Java, such as `KAFKA_HEAP_OPTS`, have no effect.
+//! Options, output and exit codes match Kafka's. Only results go to standard output, and everything else goes to standard error.
+//! Java's environment variables, such as `KAFKA_HEAP_OPTS`, have no effect.
 
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
@@ -48,10 +47,10 @@ use failure::Failure;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Where results go.
+/// Buffered standard output, for results.
 type Out = BufWriter<io::Stdout>;
 
-/// Names under which the program is the broker.
+/// Executable names that start the broker.
 const BROKERS: [&str; 2] = ["milena-broker", "kafka-server-start"];
 
 /// Names of the tools.
@@ -84,17 +83,17 @@ const TOOLS: [&str; 25] = [
 ];
 
 fn main() -> ExitCode {
-    let name = |place| tool_name(&std::env::args_os().nth(place).unwrap_or_default().to_string_lossy());
+    let name = |index| tool_name(&std::env::args_os().nth(index).unwrap_or_default().to_string_lossy());
     let is_broker = |name: &str| BROKERS.contains(&name) || name == "broker";
-    let is_called = usize::from(!is_broker(&name(0)) && !is_tool(&name(0)));
-    if is_broker(&name(is_called)) {
-        return milena_broker::command(std::env::args_os().skip(is_called));
+    let name_index = usize::from(!is_broker(&name(0)) && !is_tool(&name(0)));
+    if is_broker(&name(name_index)) {
+        return milena_broker::command(std::env::args_os().skip(name_index));
     }
     let mut arguments =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).peekable();
-    let called = tool_name(&arguments.next().unwrap_or_default());
-    let is_named = !is_tool(&called) && arguments.peek().is_some_and(|first| is_tool(&tool_name(first)));
-    let name = if is_named { tool_name(&arguments.next().unwrap_or_default()) } else { called };
+    let program = tool_name(&arguments.next().unwrap_or_default());
+    let is_subcommand = !is_tool(&program) && arguments.peek().is_some_and(|first| is_tool(&tool_name(first)));
+    let name = if is_subcommand { tool_name(&arguments.next().unwrap_or_default()) } else { program };
     let arguments: Vec<String> = arguments.collect();
     if is_tool(&name) && arguments.iter().any(|argument| argument == "--version") {
         return print_version();
@@ -110,13 +109,13 @@ fn main() -> ExitCode {
     let result = runtime.block_on(run(&name, arguments, &mut out));
     let written = out.flush().map_err(Failure::from);
     match result.and(written) {
-        // The reader of the output has seen enough.
+        // A closed pipe is not an error: the reader needs no more output.
         Ok(()) | Err(Failure::Closed) => ExitCode::SUCCESS,
         Err(failure) => failure.report(&name),
     }
 }
 
-/// The version of Apache Kafka whose tools these are like, and their own.
+/// Prints the Apache Kafka version that these tools match, and Milena's version.
 fn print_version() -> ExitCode {
     match writeln!(io::stdout(), "4.3.1 (Milena {})", env!("MILENA_VERSION")) {
         Ok(()) => ExitCode::SUCCESS,
@@ -124,7 +123,7 @@ fn print_version() -> ExitCode {
     }
 }
 
-/// `/opt/kafka/bin/kafka-topics.sh` is `kafka-topics`.
+/// Strips the directory and `.sh`: `/opt/kafka/bin/kafka-topics.sh` becomes `kafka-topics`.
 fn tool_name(path: &str) -> String {
     let name =
         Path::new(path).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -168,13 +167,13 @@ async fn run(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Fa
         "nc" => image::nc(&arguments).await,
         "zookeeper-server-start" => Ok(()),
         "cub" => ready::cub(&arguments).await,
-        // Scripts call single classes by their names.
+        // `kafka-run-class`: scripts use it to run a Java class by name.
         _ => match arguments.split_first() {
             Some((class, rest)) if class.ends_with(".GetOffsetShell") => {
                 get_offsets::run(rest.to_vec(), out).await
             }
             Some((class, _)) => {
-                Err(Failure::Failed(format!("{class} is a class of Java, and there is none here")))
+                Err(Failure::Failed(format!("{class} is not a supported Java class")))
             }
             None => Err(Failure::Usage(
                 "usage: kafka-run-class kafka.tools.GetOffsetShell [option ...]".to_owned(),

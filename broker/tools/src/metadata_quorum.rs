@@ -1,4 +1,4 @@
-//! `kafka-metadata-quorum`: who leads the metadata quorum, who lags, and changes of its voters.
+//! `kafka-metadata-quorum`: shows the leader and replication lag of the metadata quorum, and adds or removes voters.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -20,14 +20,14 @@ use crate::{Out, java, table};
 const ABOUT: &str = "Commands: describe, add-controller, remove-controller.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("bootstrap-controller", Takes::Value, "controllers to ask in place of brokers"),
-    ("command-config", Takes::Value, "properties file of the client; add-controller: of the new controller"),
-    ("status", Takes::Nothing, "describe: a summary"),
-    ("replication", Takes::Nothing, "describe: a line for each node"),
-    ("human-readable", Takes::Nothing, "describe --replication: times as ages"),
-    ("controller-id", Takes::Value, "remove-controller: its node id"),
-    ("controller-directory-id", Takes::Value, "remove-controller: the id of its directory"),
-    ("dry-run", Takes::Nothing, "only say what would be done"),
+    ("bootstrap-controller", Takes::Value, "controllers to connect to instead of brokers"),
+    ("command-config", Takes::Value, "client properties file; add-controller: the new controller's file"),
+    ("status", Takes::Nothing, "describe: print a summary"),
+    ("replication", Takes::Nothing, "describe: print one line per node"),
+    ("human-readable", Takes::Nothing, "describe --replication: print times relative to now"),
+    ("controller-id", Takes::Value, "remove-controller: node id of the controller"),
+    ("controller-directory-id", Takes::Value, "remove-controller: directory id of the controller"),
+    ("dry-run", Takes::Nothing, "print the change without making it"),
 ];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -176,8 +176,8 @@ async fn add_controller(
     out: &mut Out,
 ) -> Result<(), Failure> {
     let missing = |key: &str| {
-        let question = "Is this a valid controller configuration file?";
-        Failure::Failed(format!("{key} not found in configuration file. {question}"))
+        let hint = "Is this a valid controller configuration file?";
+        Failure::Failed(format!("{key} not found in configuration file. {hint}"))
     };
     let property = |key: &str| properties.get(key).map(String::as_str).ok_or_else(|| missing(key));
     let id: i32 = property("node.id")?.trim().parse().map_err(|_| missing("node.id"))?;
@@ -231,7 +231,7 @@ async fn remove_controller(cluster: &Cluster, options: &Options, out: &mut Out) 
         let cluster_id = cluster.describe(false).await?.cluster_id;
         cluster.admin.remove_raft_voter(&cluster_id, (NodeId(id), directory)).await?;
     }
-    // The two blanks are Kafka's.
+    // Kafka also prints two spaces here.
     let done = if is_dry { "DRY RUN of removing " } else { "Removed " };
     Ok(writeln!(out, "{done} KRaft controller {id} with directory id {text}")?)
 }

@@ -1,34 +1,35 @@
-//! Options as Kafka's tools take them: `--name value`, `--name=value` and `-name value`; no abbreviations.
+//! Parses options in the syntax of Kafka's tools: `--name value`, `--name=value` and `-name value`. Abbreviations are not
+//! supported.
 //!
-//! Names that Apache Kafka has replaced or removed go on working: `--broker-list`, `--zookeeper`, `--consumer.config` and
-//! their like.
+//! Option names that Apache Kafka has replaced or removed still work, such as `--broker-list`, `--zookeeper` and
+//! `--consumer.config`.
 
 use std::str::FromStr;
 
 use crate::failure::Failure;
 
-/// What comes behind the name of an option.
+/// Whether an option takes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Takes {
     Nothing,
-    /// A value, once.
+    /// Takes a value and may appear only once.
     Value,
-    /// A value, each time.
+    /// Takes a value and may be repeated.
     Values,
-    /// A value, or nothing.
+    /// Takes an optional value.
     Optional,
 }
 
-/// An option: its name, what it takes, and what it is for.
+/// An option's name, the kind of value it takes, and its help text.
 pub(crate) type Spec = (&'static str, Takes, &'static str);
 
-/// Options of every tool that speaks to a cluster.
+/// The options shared by all tools that connect to a cluster.
 pub(crate) const CLUSTER: [Spec; 2] = [
-    ("bootstrap-server", Takes::Value, "brokers to ask first: HOST:PORT,HOST:PORT"),
-    ("command-config", Takes::Value, "properties file of the client"),
+    ("bootstrap-server", Takes::Value, "brokers to connect to: HOST:PORT,HOST:PORT"),
+    ("command-config", Takes::Value, "client properties file"),
 ];
 
-/// Former names and those that took their place.
+/// Deprecated option names and their replacements.
 const FORMER: [(&str, &str); 10] = [
     ("broker-list", "bootstrap-server"),
     ("consumer.config", "command-config"),
@@ -41,19 +42,19 @@ const FORMER: [(&str, &str); 10] = [
     ("property", "reader-property"),
     ("property", "formatter-property"),
 ];
-/// What stands for the brokers where only ZooKeeper is named.
+/// The bootstrap server to use if `--zookeeper` is passed without `--bootstrap-server`.
 const LOCAL: &str = "localhost:9092";
 
-/// The options of a call.
+/// The parsed options of a command line.
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     given: Vec<(&'static str, Option<String>)>,
-    /// Arguments that belong to no option.
+    /// The positional arguments.
     pub(crate) rest: Vec<String>,
 }
 
 impl Options {
-    /// Reads the arguments of a tool that is for `about`.
+    /// Parses the arguments of a tool. `about` is the tool's description in the usage text.
     pub(crate) fn parse(arguments: Vec<String>, about: &str, specs: &[Spec]) -> Result<Self, Failure> {
         let mut options = Self::default();
         let has_none = arguments.is_empty();
@@ -110,40 +111,40 @@ impl Options {
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.given.iter().any(|(given, _)| *given == name)
+        self.given.iter().any(|(option, _)| *option == name)
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        self.given.iter().rfind(|(given, _)| *given == name).and_then(|(_, value)| value.as_deref())
+        self.given.iter().rfind(|(option, _)| *option == name).and_then(|(_, value)| value.as_deref())
     }
 
     pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.given.iter().filter(move |(given, _)| *given == name).filter_map(|(_, value)| value.as_deref())
+        self.given.iter().filter(move |(option, _)| *option == name).filter_map(|(_, value)| value.as_deref())
     }
 
-    /// The values of these options in the order in which they were given; none of those that take nothing.
+    /// Returns the values of the options in `names`, in command-line order. An option without a value yields `None`.
     pub(crate) fn in_order<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = Option<&'a str>> {
-        self.given.iter().filter(|(given, _)| names.contains(given)).map(|(_, value)| value.as_deref())
+        self.given.iter().filter(|(option, _)| names.contains(option)).map(|(_, value)| value.as_deref())
     }
 
-    /// A number, if the option is there.
+    /// Parses the option's value as a number. Returns `None` if the option is absent.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let parse = |value: &str| value.trim().parse();
         let number = self.value(name).map(parse).transpose();
-        let wrong =
+        let invalid =
             |_| format!("Cannot parse argument '{}' of option {name}", self.value(name).unwrap_or_default());
-        number.map_err(|error| Failure::Failed(wrong(error)))
+        number.map_err(|error| Failure::Failed(invalid(error)))
     }
 
-    /// The value of an option that must be there.
+    /// Returns the value of a required option.
     pub(crate) fn required(&self, name: &str) -> Result<&str, Failure> {
         self.value(name).ok_or_else(|| Failure::Usage(format!("Missing required argument \"[{name}]\"")))
     }
 
-    /// Which one of these options is there; exactly one has to be.
+    /// Returns the option in `names` that is present. Fails unless exactly one is present.
     pub(crate) fn one_of(&self, names: &[&'static str]) -> Result<&'static str, Failure> {
-        let mut there = names.iter().filter(|name| self.has(name));
-        match (there.next(), there.next()) {
+        let mut present = names.iter().filter(|name| self.has(name));
+        match (present.next(), present.next()) {
             (Some(name), None) => Ok(name),
             _ => {
                 let names: Vec<String> = names.iter().map(|name| format!("--{name}")).collect();
@@ -153,7 +154,7 @@ impl Options {
         }
     }
 
-    /// Refuses an option beside any of `others`.
+    /// Fails if option `name` is combined with any of `others`.
     pub(crate) fn exclude(&self, name: &str, others: &[&str]) -> Result<(), Failure> {
         match others.iter().find(|other| **other != name && self.has(other)).filter(|_| self.has(name)) {
             Some(other) => {
@@ -164,10 +165,10 @@ impl Options {
     }
 }
 
-/// The option of this name, or the one that took its place.
+/// Looks up the option `name`, or its replacement if the name is deprecated.
 fn find(specs: &[Spec], name: &str) -> Option<(&'static str, Takes)> {
-    let spec = |wanted: &str| {
-        specs.iter().find(|(name, ..)| *name == wanted).map(|(name, takes, _)| (*name, *takes))
+    let spec = |requested: &str| {
+        specs.iter().find(|(name, ..)| *name == requested).map(|(name, takes, _)| (*name, *takes))
     };
     spec(name).or_else(|| FORMER.iter().filter(|(former, _)| *former == name).find_map(|(_, new)| spec(new)))
 }
@@ -182,7 +183,7 @@ fn usage(about: &str, specs: &[Spec]) -> String {
         format!("  --{:<34} {help}", format!("{name}{value}"))
     };
     let lines: Vec<String> = specs.iter().map(line).collect();
-    format!("{about}\n\n{}\n  --{:<34} the version", lines.join("\n"), "version")
+    format!("{about}\n\n{}\n  --{:<34} print the version", lines.join("\n"), "version")
 }
 
 #[cfg(test)]
@@ -230,8 +231,8 @@ mod tests {
     #[test]
     fn wrong_calls_are_refused() {
         for line in ["", "--top t", "--topic", "--list=x", "--topic a --topic b", "--partitions x"] {
-            let refused = parse(line).and_then(|options| options.number::<i32>("partitions"));
-            assert!(refused.is_err(), "{line}");
+            let result = parse(line).and_then(|options| options.number::<i32>("partitions"));
+            assert!(result.is_err(), "{line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Partitions that a JSON file lists, as several tools take them.
+//! Reads the JSON partition list that several tools accept.
 
 use milena_client::admin::TopicPartition;
 use milena_protocol::PartitionIndex;
@@ -6,14 +6,14 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 
-/// The entries of the `partitions` of a file: the partition, and the whole entry.
+/// Reads the `partitions` array of a JSON file. Returns each partition together with its JSON entry.
 pub(crate) fn read(path: &str) -> Result<Vec<(TopicPartition, Value)>, Failure> {
     let failed = |reason: String| Failure::Failed(format!("{path}: {reason}"));
     let text = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-    // Editors mark a file as Unicode.
+    // Some editors add a UTF-8 byte order mark.
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
     let json: Value =
-        serde_json::from_slice(text).map_err(|error| failed(format!("no valid JSON: {error}")))?;
+        serde_json::from_slice(text).map_err(|error| failed(format!("invalid JSON: {error}")))?;
     if let Some(version) = json.get("version").filter(|version| **version != 1) {
         return Err(failed(format!("Not supported version field value {version}")));
     }
@@ -25,12 +25,12 @@ pub(crate) fn read(path: &str) -> Result<Vec<(TopicPartition, Value)>, Failure> 
         Some(((topic, PartitionIndex(index)), entry.clone()))
     };
     let entry =
-        |json: &Value| entry(json).ok_or_else(|| failed(format!("{json} names no topic and partition")));
+        |json: &Value| entry(json).ok_or_else(|| failed(format!("{json} must have a topic and a partition")));
     let entries: Vec<_> = partitions.iter().map(entry).collect::<Result<_, _>>()?;
-    let twice = |place: usize| entries[..place].iter().any(|(other, _)| *other == entries[place].0);
-    match (0..entries.len()).find(|place| twice(*place)) {
-        Some(place) => {
-            let (topic, index) = &entries[place].0;
+    let is_duplicate = |position: usize| entries[..position].iter().any(|(other, _)| *other == entries[position].0);
+    match (0..entries.len()).find(|position| is_duplicate(*position)) {
+        Some(position) => {
+            let (topic, index) = &entries[position].0;
             Err(failed(format!("contains duplicate topic partitions: {topic}-{index}")))
         }
         None => Ok(entries),

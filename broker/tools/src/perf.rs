@@ -1,7 +1,7 @@
-//! The two tools that measure: how fast records are written, and how fast they are read.
+//! The performance test tools, which measure producer and consumer throughput.
 
 pub(crate) mod consumer;
 pub(crate) mod producer;
 
-/// Bytes of what the tools call a MB.
+/// The number of bytes that the tools report as one MB.
 const MB: f64 = 1024.0 * 1024.0;

@@ -1,7 +1,7 @@
-//! Records of topics for tools that read: as a member of a group, or all partitions alone.
+//! Reads records for the consuming tools, either as a group member or by assigning the partitions directly.
 //!
-//! Without a group Apache Kafka's tools join one with a random name. Here they read the partitions directly, which needs
-//! no pause for a rebalance and leaves no group behind.
+//! If no group is specified, Apache Kafka's tools join a group with a random name. These tools assign the partitions directly
+//! instead, which avoids waiting for a rebalance and leaves no group behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use tokio::time::Instant;
 
 use crate::java::TopicPattern;
 
-/// After this time new topics and partitions are looked for.
+/// How often to check for new topics and partitions.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Which records are read.
+/// Selects the partitions to read.
 pub(crate) enum Source {
-    /// Those of a topic.
+    /// All partitions of a topic.
     Topic(String),
-    /// Those of every topic that matches.
+    /// All partitions of every topic that matches the pattern.
     Matching(TopicPattern),
-    /// Those of one partition, from a position on.
+    /// One partition, starting at a position.
     Partition(TopicPartition, Position),
 }
 
@@ -59,9 +59,9 @@ impl Reader {
         Self::Member(Box::new(GroupConsumer::new(admin.clone(), subscription, (group, options))))
     }
 
-    pub(crate) async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
+    pub(crate) async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         match self {
-            Self::Member(member) => member.poll(patience).await,
+            Self::Member(member) => member.poll(timeout).await,
             Self::Alone { consumer, admin, source, reset, search_at } => {
                 let now = Instant::now();
                 if *search_at <= now && !matches!(source, Source::Partition(..)) {
@@ -72,13 +72,14 @@ impl Reader {
                         Err(error) => return Err(error),
                     }
                 }
-                // An interval without records ends in time for the next search.
-                consumer.poll(patience.min(SEARCH_INTERVAL)).await
+                // Limit the wait, so that the next check for new partitions is not delayed.
+                consumer.poll(timeout.min(SEARCH_INTERVAL)).await
             }
         }
     }
 
-    /// Ends. `unread` are the offsets of records that were polled and not used.
+    /// Closes the reader. `unread` holds the offsets of records that were polled but not processed. A group member seeks back to
+    /// them first.
     pub(crate) async fn close(self, unread: BTreeMap<TopicPartition, Offset>) -> Result<(), ClientError> {
         let Self::Member(mut member) = self else { return Ok(()) };
         unread.into_iter().for_each(|(partition, offset)| member.seek(partition, offset));
@@ -87,24 +88,24 @@ impl Reader {
 }
 
 async fn partitions(admin: &Admin, source: &Source) -> Result<Vec<TopicPartition>, ClientError> {
-    let of_topic = |topic: String, count: usize| {
+    let topic_partitions = |topic: String, count: usize| {
         (0..).take(count).map(move |index| (topic.clone(), milena_protocol::PartitionIndex(index)))
     };
     match source {
         Source::Topic(topic) => {
             let count = admin.partition_count(topic).await?;
-            Ok(of_topic(topic.clone(), count).collect())
+            Ok(topic_partitions(topic.clone(), count).collect())
         }
         Source::Matching(pattern) => {
             let topics = admin.list_topics().await?.into_values().filter_map(Result::ok);
             let matching = topics.filter(|topic| pattern.matches(&topic.name));
-            Ok(matching.flat_map(|topic| of_topic(topic.name, topic.partitions.len())).collect())
+            Ok(matching.flat_map(|topic| topic_partitions(topic.name, topic.partitions.len())).collect())
         }
         Source::Partition(partition, _) => Ok(vec![partition.clone()]),
     }
 }
 
-/// Reads new partitions, too. Those that come later are read from their first record.
+/// Adds newly found partitions to the assignment. Partitions that appear after the first assignment are read from their start.
 fn add(consumer: &mut Consumer, found: Vec<TopicPartition>, reset: Reset) {
     let known = consumer.positions().clone();
     let first = if known.is_empty() && reset != Reset::Earliest { Position::End } else { Position::Start };

@@ -1,4 +1,4 @@
-//! Whether a cluster serves: `milena ready` for health checks, and `cub kafka-ready`, which Confluent's images have.
+//! Checks whether a cluster is ready: `milena ready` for health checks, and `cub kafka-ready` as in Confluent's images.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::connect::{Cluster, Properties, read};
 use crate::failure::Failure;
 
 const CUB_USAGE: &str = "usage: cub kafka-ready -b HOST:PORT [-c FILE] BROKERS SECONDS";
-/// A broker that takes longer does not serve.
+/// The default request and connection timeout. A slower broker counts as not ready.
 const ANSWER_MS: u64 = 5_000;
 
 pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
@@ -29,18 +29,18 @@ pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
     wait_for(bootstrap, &properties, (*brokers, Duration::from_secs(u64::from(*seconds)))).await
 }
 
-/// Waits until so many brokers take part.
+/// Waits until at least `brokers` brokers are unfenced.
 pub(crate) async fn wait_for(
     bootstrap: &str,
     properties: &Properties,
-    (brokers, patience): (u32, Duration),
+    (brokers, timeout): (u32, Duration),
 ) -> Result<(), Failure> {
     let mut properties = properties.clone();
     for name in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
         properties.entry(name.to_owned()).or_insert_with(|| ANSWER_MS.to_string());
     }
-    let cluster = Cluster::at(bootstrap, &properties, "ready")?.within(patience);
-    let end = tokio::time::Instant::now() + patience;
+    let cluster = Cluster::at(bootstrap, &properties, "ready")?.within(timeout);
+    let end = tokio::time::Instant::now() + timeout;
     loop {
         let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
         let serving = described.brokers.iter().filter(|broker| !broker.fenced).count();
@@ -48,7 +48,7 @@ pub(crate) async fn wait_for(
             return Ok(());
         }
         if tokio::time::Instant::now() >= end {
-            return Err(Failure::Failed(format!("{serving} of {brokers} brokers serve")));
+            return Err(Failure::Failed(format!("{serving} of {brokers} brokers are ready")));
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

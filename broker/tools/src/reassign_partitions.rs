@@ -25,12 +25,12 @@ const ABOUT: &str = "Move partitions to other brokers and log directories.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
-    ("bootstrap-controller", Takes::Value, "controllers to ask, for --cancel and --list"),
-    ("generate", Takes::Nothing, "propose an assignment, and move nothing"),
-    ("execute", Takes::Nothing, "begin to move what the file says"),
-    ("verify", Takes::Nothing, "say how far it is; once all is done, lift the throttles"),
-    ("cancel", Takes::Nothing, "stop to move what the file says"),
-    ("list", Takes::Nothing, "list the partitions whose replicas move"),
+    ("bootstrap-controller", Takes::Value, "controllers to connect to, for --cancel and --list"),
+    ("generate", Takes::Nothing, "propose an assignment without executing it"),
+    ("execute", Takes::Nothing, "start the reassignment in the JSON file"),
+    ("verify", Takes::Nothing, "show the progress, and remove the throttles once complete"),
+    ("cancel", Takes::Nothing, "cancel the reassignment in the JSON file"),
+    ("list", Takes::Nothing, "list the active reassignments"),
     (
         "reassignment-json-file",
         Takes::Value,
@@ -43,15 +43,15 @@ const SPECS: &[Spec] = &[
     ),
     ("broker-list", Takes::Value, "for --generate, the brokers that get replicas: 0,1,2"),
     ("disable-rack-aware", Takes::Nothing, "do not spread replicas over racks"),
-    ("throttle", Takes::Value, "bytes per second between brokers"),
-    ("replica-alter-log-dirs-throttle", Takes::Value, "bytes per second between log directories"),
+    ("throttle", Takes::Value, "limit for moves between brokers, in bytes per second"),
+    ("replica-alter-log-dirs-throttle", Takes::Value, "limit for moves between log directories, in bytes per second"),
     ("timeout", Takes::Value, "milliseconds to wait until moves between log directories begin [10000]"),
-    ("additional", Takes::Nothing, "while other replicas move, or to change the throttle"),
-    ("preserve-throttles", Takes::Nothing, "do not lift the throttles"),
-    ("disallow-replication-factor-change", Takes::Nothing, "refuse another number of replicas"),
+    ("additional", Takes::Nothing, "execute while other reassignments are active, or change the throttle"),
+    ("preserve-throttles", Takes::Nothing, "do not remove the throttles"),
+    ("disallow-replication-factor-change", Takes::Nothing, "reject a change of the replication factor"),
 ];
 
-/// Actions, and the options that go with each; `*` marks those that must be there.
+/// Each action and the options it accepts. `*` marks required options.
 const ACTIONS: [(&str, &[&str]); 5] = [
     ("generate", &["*topics-to-move-json-file", "*broker-list", "disable-rack-aware"]),
     (
@@ -92,15 +92,15 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 }
 
 fn check(options: &Options, action: &str) -> Result<(), Failure> {
-    let of = |action: &str| {
+    let options_for = |action: &str| {
         ACTIONS.iter().find(|(name, _)| *name == action).map_or(&[][..], |(_, options)| options)
     };
-    for name in of(action).iter().filter_map(|name| name.strip_prefix('*')) {
+    for name in options_for(action).iter().filter_map(|name| name.strip_prefix('*')) {
         options.required(name)?;
     }
     let others = ACTIONS.iter().flat_map(|(_, options)| *options).map(|name| name.trim_start_matches('*'));
-    let is_of = |name: &str| of(action).iter().any(|own| own.trim_start_matches('*') == name);
-    match others.into_iter().find(|name| options.has(name) && !is_of(name)) {
+    let is_allowed = |name: &str| options_for(action).iter().any(|own| own.trim_start_matches('*') == name);
+    match others.into_iter().find(|name| options.has(name) && !is_allowed(name)) {
         Some(name) => {
             Err(Failure::Usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")))
         }
@@ -109,45 +109,45 @@ fn check(options: &Options, action: &str) -> Result<(), Failure> {
 }
 
 async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let wanted = Wanted::read(options.required("reassignment-json-file")?)?.checked()?;
+    let requested = Wanted::read(options.required("reassignment-json-file")?)?.checked()?;
     let moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
     if !options.has("additional") && !moving.is_empty() {
         writeln!(out, "{EXISTING}")?;
         return Err(Failure::Said);
     }
     let brokers = brokers(cluster).await?;
-    if let Some(unknown) = wanted.replicas.values().flatten().find(|id| !brokers.contains(id)) {
+    if let Some(unknown) = requested.replicas.values().flatten().find(|id| !brokers.contains(id)) {
         return Err(Failure::Failed(format!("Error: Unknown broker id {unknown}")));
     }
-    let mut current = assignment_of(cluster, wanted.replicas.keys().map(|(topic, _)| topic)).await?;
-    current.retain(|partition, _| wanted.replicas.contains_key(partition));
-    if let Some((topic, index)) = wanted.replicas.keys().find(|partition| !current.contains_key(*partition)) {
+    let mut current = assignment_of(cluster, requested.replicas.keys().map(|(topic, _)| topic)).await?;
+    current.retain(|partition, _| requested.replicas.contains_key(partition));
+    if let Some((topic, index)) = requested.replicas.keys().find(|partition| !current.contains_key(*partition)) {
         return Err(Failure::Failed(format!("Error: Unable to find partition: {topic}-{index}")));
     }
     let dirs = dirs::of(cluster, &current).await?;
     writeln!(out, "Current partition replica assignment\n\n{}\n", file::json(&current, &dirs))?;
     writeln!(out, "Save this to use as the --reassignment-json-file option during rollback")?;
-    throttles::set(cluster, options, &wanted, (&moving, &current), out).await?;
+    throttles::set(cluster, options, &requested, (&moving, &current), out).await?;
     let may_change = !options.has("disallow-replication-factor-change");
     let replicas =
-        wanted.replicas.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())));
+        requested.replicas.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())));
     let errors = alter(cluster, replicas.collect(), may_change).await?;
     if !errors.is_empty() {
         writeln!(out, "Error reassigning partition(s):\n{}", errors.join("\n"))?;
         return Err(Failure::Said);
     }
-    let (s, names) = (plural(wanted.replicas.len()), names(wanted.replicas.keys()));
+    let (s, names) = (plural(requested.replicas.len()), names(requested.replicas.keys()));
     writeln!(out, "Successfully started partition reassignment{s} for {names}")?;
-    dirs::change(cluster, wanted.dirs, options.number("timeout")?.unwrap_or(TIMEOUT_MS), out).await
+    dirs::change(cluster, requested.dirs, options.number("timeout")?.unwrap_or(TIMEOUT_MS), out).await
 }
 
 async fn verify(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let wanted = Wanted::read(options.required("reassignment-json-file")?)?;
+    let requested = Wanted::read(options.required("reassignment-json-file")?)?;
     let moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
     let current =
-        assignment_of(cluster, wanted.replicas.keys().map(|(topic, _)| topic)).await.unwrap_or_default();
+        assignment_of(cluster, requested.replicas.keys().map(|(topic, _)| topic)).await.unwrap_or_default();
     writeln!(out, "Status of partition reassignment:")?;
-    for (partition, replicas) in &wanted.replicas {
+    for (partition, replicas) in &requested.replicas {
         let name = name(partition);
         let now = current.get(partition).map(Vec::as_slice).unwrap_or_default();
         if moving.contains_key(partition) {
@@ -155,24 +155,24 @@ async fn verify(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(
         } else if now == replicas {
             writeln!(out, "Reassignment of partition {name} is completed.")?;
         } else {
-            let (now, wanted) = (ids(now), ids(replicas));
+            let (now, requested) = (ids(now), ids(replicas));
             writeln!(
                 out,
-                "There is no active reassignment of partition {name}, but replica set is {now} rather than {wanted}."
+                "There is no active reassignment of partition {name}, but replica set is {now} rather than {requested}."
             )?;
         }
     }
-    let moves_go_on = dirs::verify(cluster, &wanted.dirs, out).await?;
-    if moving.is_empty() && !moves_go_on && !options.has("preserve-throttles") {
-        throttles::clear(cluster, &wanted, out).await?;
+    let has_active_moves = dirs::verify(cluster, &requested.dirs, out).await?;
+    if moving.is_empty() && !has_active_moves && !options.has("preserve-throttles") {
+        throttles::clear(cluster, &requested, out).await?;
     }
     Ok(())
 }
 
 async fn cancel(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let wanted = Wanted::read(options.required("reassignment-json-file")?)?;
+    let requested = Wanted::read(options.required("reassignment-json-file")?)?;
     let mut moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
-    moving.retain(|partition, _| wanted.replicas.contains_key(partition));
+    moving.retain(|partition, _| requested.replicas.contains_key(partition));
     if moving.is_empty() {
         writeln!(out, "None of the specified partition reassignments are active.")?;
     } else {
@@ -186,9 +186,9 @@ async fn cancel(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(
         let (s, names) = (plural(moving.len()), names(moving.keys()));
         writeln!(out, "Successfully cancelled partition reassignment{s} for: {names}")?;
     }
-    dirs::cancel(cluster, &wanted.dirs, options.number("timeout")?.unwrap_or(TIMEOUT_MS), out).await?;
+    dirs::cancel(cluster, &requested.dirs, options.number("timeout")?.unwrap_or(TIMEOUT_MS), out).await?;
     if !options.has("preserve-throttles") {
-        throttles::clear(cluster, &wanted, out).await?;
+        throttles::clear(cluster, &requested, out).await?;
     }
     Ok(())
 }
@@ -209,14 +209,15 @@ async fn list(cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks for other replicas, or with `None` to leave them as they are. Yields a line for each partition that was refused.
+/// Sends AlterPartitionReassignments. `None` cancels the reassignment of a partition. Returns one error line per rejected
+/// partition.
 async fn alter(
     cluster: &Cluster,
-    wanted: BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
+    requested: BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
     allow_replication_factor_change: bool,
 ) -> Result<Vec<String>, Failure> {
     let mut topics: BTreeMap<String, Vec<ReassignablePartition>> = BTreeMap::new();
-    for ((topic, index), replicas) in wanted {
+    for ((topic, index), replicas) in requested {
         let replicas = replicas.map(|replicas| replicas.iter().map(|node| node.0).collect());
         topics.entry(topic).or_default().push(ReassignablePartition { partition_index: index.0, replicas });
     }
@@ -228,24 +229,24 @@ async fn alter(
         ..AlterPartitionReassignmentsRequest::default()
     };
     let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await?;
-    let refused = |code, message: Option<milena_protocol::ByteString>| Refused {
+    let rejection = |code, message: Option<milena_protocol::ByteString>| Refused {
         code: ErrorCode::from(code),
         message: message.map(|text| text.to_string()),
     };
     if response.error_code != 0 {
-        return Err(refused(response.error_code, response.error_message).into());
+        return Err(rejection(response.error_code, response.error_message).into());
     }
     let mut errors = BTreeMap::new();
     for topic in response.responses {
         for result in topic.partitions.into_iter().filter(|result| result.error_code != 0) {
             let partition = (topic.name.to_string(), PartitionIndex(result.partition_index));
-            errors.insert(partition, java::message(&refused(result.error_code, result.error_message)));
+            errors.insert(partition, java::message(&rejection(result.error_code, result.error_message)));
         }
     }
     Ok(errors.iter().map(|(partition, message)| format!("{}: {message}", name(partition))).collect())
 }
 
-/// The replicas of every partition of these topics.
+/// Returns the replicas of every partition of `topics`.
 async fn assignment_of(
     cluster: &Cluster,
     topics: impl Iterator<Item = &String>,
@@ -285,7 +286,7 @@ fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-/// `topic-partition-broker`.
+/// Formats a replica as `topic-partition-broker`.
 fn replica_name((partition, node): &Replica) -> String {
     format!("{}-{node}", name(partition))
 }

@@ -1,22 +1,22 @@
-//! Releases of Apache Kafka and the feature levels that belong to them, and the commands that show these.
+//! Apache Kafka releases and their feature levels, and the commands that print them.
 
 use std::io::Write as _;
 
 use crate::Out;
 use crate::failure::Failure;
 
-/// The feature that numbers the metadata records.
+/// The feature that sets the version of the metadata records.
 pub(crate) const METADATA_VERSION: &str = "metadata.version";
-/// What each level of it is called, from [`FIRST`] on.
+/// The release name of each `metadata.version` level, starting at [`FIRST`].
 const NAMES: [&str; 25] = [
     "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
     "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
     "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0",
 ];
 const FIRST: i16 = 7;
-/// The level of Apache Kafka 4.3.
+/// The `metadata.version` level of Apache Kafka 4.3.
 const LATEST: i16 = 30;
-/// Each other feature, its level and the first `metadata.version` that has it.
+/// The other features: name, level, and the first `metadata.version` that enables that level.
 const FEATURES: [(&str, i16, i16); 6] = [
     ("kraft.version", 1, 21),
     ("transaction.version", 2, 24),
@@ -26,16 +26,16 @@ const FEATURES: [(&str, i16, i16); 6] = [
     ("streams.version", 1, 29),
 ];
 
-/// What a level of `metadata.version` is called.
+/// Returns the release name of a `metadata.version` level.
 pub(crate) fn name(level: i16) -> Option<&'static str> {
     NAMES.get(usize::try_from(level - FIRST).ok()?).copied()
 }
 
-/// The level of a release, such as `4.3-IV0` or `4.3`.
+/// Returns the `metadata.version` level of a release, such as `4.3-IV0` or `4.3`.
 pub(crate) fn level(release: &str) -> Result<i16, Failure> {
     let levels = || (FIRST..).zip(NAMES);
     let exact = levels().find(|(_, name)| *name == release);
-    // A release alone is the last of its levels.
+    // A release without an `-IV` suffix means its highest level.
     let found = exact.or_else(|| levels().filter(|(_, name)| name.split('-').next() == Some(release)).last());
     found.map(|(level, _)| level).ok_or_else(|| {
         Failure::Failed(format!(
@@ -45,14 +45,14 @@ pub(crate) fn level(release: &str) -> Result<i16, Failure> {
     })
 }
 
-/// The features of a release and their levels, `metadata.version` left out.
+/// Returns the features of a release with their levels, except `metadata.version`.
 pub(crate) fn features(metadata_version: i16) -> impl Iterator<Item = (&'static str, i16)> {
     FEATURES
         .into_iter()
         .map(move |(name, level, since)| (name, if metadata_version >= since { level } else { 0 }))
 }
 
-/// `feature=level`.
+/// Parses `feature=level`.
 pub(crate) fn parse(text: &str) -> Result<(String, i16), Failure> {
     let wrong = |reason: &str| Failure::Failed(format!("Can't parse feature=level string {text}: {reason}"));
     let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found."))?;
@@ -61,7 +61,7 @@ pub(crate) fn parse(text: &str) -> Result<(String, i16), Failure> {
     Ok((name.trim().to_owned(), level))
 }
 
-/// `version-mapping`.
+/// Runs the `version-mapping` command.
 pub(crate) fn show_mapping(release: Option<&str>, out: &mut Out) -> Result<(), Failure> {
     let level = release.map_or(Ok(LATEST), level)?;
     let release = release.or(name(level)).unwrap_or_default();
@@ -72,7 +72,7 @@ pub(crate) fn show_mapping(release: Option<&str>, out: &mut Out) -> Result<(), F
     Ok(())
 }
 
-/// `feature-dependencies`.
+/// Runs the `feature-dependencies` command.
 pub(crate) fn show_dependencies<'a>(
     features: impl Iterator<Item = &'a str>,
     out: &mut Out,

@@ -1,4 +1,4 @@
-//! `kafka-storage`: formats log directories, says whose they are, and makes ids.
+//! `kafka-storage`: formats log directories, shows their metadata, and generates ids.
 
 use std::io::Write as _;
 
@@ -15,13 +15,13 @@ mod scram;
 
 const ABOUT: &str = "Commands: format, info, random-uuid, version-mapping, feature-dependencies.";
 const SPECS: &[Spec] = &[
-    ("config", Takes::Value, "-c: the configuration of the broker"),
-    ("cluster-id", Takes::Value, "-t, format: the cluster"),
-    ("ignore-formatted", Takes::Nothing, "-g, format: leave directories alone that are formatted"),
-    ("standalone", Takes::Nothing, "-s, format: this controller forms the quorum alone"),
-    ("no-initial-controllers", Takes::Nothing, "-N, format: this node joins others"),
-    ("initial-controllers", Takes::Value, "-I, format: id@host:port:directory of those that form the quorum"),
-    ("release-version", Takes::Value, "-r: the release whose feature levels are wanted"),
+    ("config", Takes::Value, "-c: the broker's configuration file"),
+    ("cluster-id", Takes::Value, "-t, format: the cluster id"),
+    ("ignore-formatted", Takes::Nothing, "-g, format: skip directories that are already formatted"),
+    ("standalone", Takes::Nothing, "-s, format: this controller is the only initial voter"),
+    ("no-initial-controllers", Takes::Nothing, "-N, format: this node joins an existing quorum"),
+    ("initial-controllers", Takes::Value, "-I, format: id@host:port:directory of each initial voter"),
+    ("release-version", Takes::Value, "-r: the release whose feature levels to use"),
     ("feature", Takes::Values, "-f: feature=level"),
     (
         "add-scram",
@@ -49,7 +49,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let options = Options::parse(arguments.into_iter().map(long).collect(), ABOUT, SPECS)?;
     match options.rest.first().map(String::as_str) {
         Some("random-uuid") => {
-            // Kafka shuns those whose text starts with a dash: they read as options of its tools.
+            // Like Kafka, skip ids that start with a dash, because command-line tools would parse them as options.
             let ids = std::iter::repeat_with(|| base64(Uuid::new_v4()));
             let id = ids.into_iter().find(|id| !id.starts_with('-')).unwrap_or_default();
             Ok(writeln!(out, "{id}")?)
@@ -57,9 +57,9 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         Some("format") => format(&options, out),
         Some("info") => {
             let info = storage_tool::info(options.required("config")?.as_ref());
-            let (lines, is_in_order) = info.map_err(|error| Failure::Failed(format!("{error:#}")))?;
+            let (lines, is_valid) = info.map_err(|error| Failure::Failed(format!("{error:#}")))?;
             lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
-            if is_in_order { Ok(()) } else { Err(Failure::Said) }
+            if is_valid { Ok(()) } else { Err(Failure::Said) }
         }
         Some("version-mapping") => releases::show_mapping(options.value("release-version"), out),
         Some("feature-dependencies") => releases::show_dependencies(options.values("feature"), out),
@@ -68,11 +68,11 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 }
 
 fn format(options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let named: Vec<&str> = ["standalone", "no-initial-controllers", "initial-controllers"]
+    let quorum_options: Vec<&str> = ["standalone", "no-initial-controllers", "initial-controllers"]
         .into_iter()
         .filter(|it| options.has(it))
         .collect();
-    if let [one, other, ..] = *named {
+    if let [one, other, ..] = *quorum_options {
         return Err(Failure::Usage(format!("argument --{other}: not allowed with argument --{one}")));
     }
     let mut features: Vec<(String, i16)> = Vec::new();

@@ -1,4 +1,4 @@
-//! Tables as Kafka's tools print them: each column as wide as its widest cell, with a tab behind it.
+//! Prints tables like Kafka's tools: each column is padded to its widest cell and followed by a tab.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! `kafka-topics`: makes, changes, lists, describes and deletes topics.
+//! `kafka-topics`: creates, alters, lists, describes and deletes topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -28,13 +28,13 @@ const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
     ("list", Takes::Nothing, "list the topics"),
-    ("create", Takes::Nothing, "make a topic"),
-    ("alter", Takes::Nothing, "give a topic more partitions"),
+    ("create", Takes::Nothing, "create a topic"),
+    ("alter", Takes::Nothing, "add partitions to a topic"),
     ("describe", Takes::Nothing, "describe topics and their partitions"),
     ("delete", Takes::Nothing, "delete topics"),
-    ("topic", Takes::Value, "the topic; except for --create a regular expression"),
+    ("topic", Takes::Value, "the topic; a regular expression, except with --create"),
     ("topic-id", Takes::Value, "the id of a topic to describe"),
-    ("config", Takes::Values, "name=value of a new topic"),
+    ("config", Takes::Values, "a config of the new topic, as name=value"),
     ("delete-config", Takes::Values, "has no effect: use kafka-configs"),
     ("partitions", Takes::Value, "number of partitions"),
     ("replication-factor", Takes::Value, "replicas of each partition"),
@@ -43,11 +43,11 @@ const SPECS: &[Spec] = &[
     ("unavailable-partitions", Takes::Nothing, "describe only partitions without a leader"),
     ("under-min-isr-partitions", Takes::Nothing, "describe only partitions below min.insync.replicas"),
     ("at-min-isr-partitions", Takes::Nothing, "describe only partitions at min.insync.replicas"),
-    ("topics-with-overrides", Takes::Nothing, "describe only topics with a configuration of their own"),
-    ("if-exists", Takes::Nothing, "an unknown topic is no error"),
-    ("if-not-exists", Takes::Nothing, "an existing topic is no error"),
-    ("exclude-internal", Takes::Nothing, "leave the cluster's own topics out"),
-    ("partition-size-limit-per-response", Takes::Value, "partitions that are described at a time"),
+    ("topics-with-overrides", Takes::Nothing, "describe only topics with config overrides"),
+    ("if-exists", Takes::Nothing, "do not fail if the topic does not exist"),
+    ("if-not-exists", Takes::Nothing, "do not fail if the topic already exists"),
+    ("exclude-internal", Takes::Nothing, "exclude internal topics"),
+    ("partition-size-limit-per-response", Takes::Value, "maximum number of partitions per response"),
 ];
 const ACTIONS: [&str; 5] = ["list", "describe", "create", "alter", "delete"];
 /// Options that select partitions.
@@ -148,8 +148,8 @@ async fn create(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
         })
         .await;
     match created {
-        Err(ClientError::Refused(refused))
-            if refused.code == ErrorCode::TopicAlreadyExists && options.has("if-not-exists") =>
+        Err(ClientError::Refused(rejection))
+            if rejection.code == ErrorCode::TopicAlreadyExists && options.has("if-not-exists") =>
         {
             Ok(())
         }
@@ -174,7 +174,7 @@ fn config(entry: &str) -> Result<CreatableTopicConfig, Failure> {
     Ok(CreatableTopicConfig { name: name.trim().into(), value: Some(value.trim().into()) })
 }
 
-/// The brokers of each partition by `--replica-assignment`; none without it.
+/// Parses `--replica-assignment` into the brokers of each partition. Returns an empty list if the option is absent.
 fn assignment(options: &Options) -> Result<Vec<Vec<i32>>, Failure> {
     let Some(text) = options.value("replica-assignment").filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
@@ -183,8 +183,8 @@ fn assignment(options: &Options) -> Result<Vec<Vec<i32>>, Failure> {
     for partition in text.split(',') {
         let ids = partition.split(':').map(|id| id.trim().parse()).collect::<Result<Vec<i32>, _>>();
         let ids = ids.map_err(|_| Failure::Failed(format!("For input string: \"{partition}\"")))?;
-        let mut seen = BTreeSet::new();
-        if let Some(twice) = ids.iter().find(|id| !seen.insert(**id)) {
+        let mut unique = BTreeSet::new();
+        if let Some(twice) = ids.iter().find(|id| !unique.insert(**id)) {
             let message = format!("Partition replica lists may not contain duplicate entries: {twice}");
             return Err(Failure::Failed(message));
         }
@@ -199,15 +199,15 @@ fn assignment(options: &Options) -> Result<Vec<Vec<i32>>, Failure> {
     Ok(partitions)
 }
 
-/// The topics that `--topic` selects. Unless `--if-exists` is there, there must be one.
+/// Returns the topics that `--topic` selects.
 async fn selected(options: &Options, cluster: &Cluster) -> Result<Vec<TopicDescription>, Failure> {
     let pattern = options.value("topic").map(TopicPattern::new).transpose()?;
     let topics = cluster.ask(async || cluster.admin.list_topics().await).await?;
-    let is_wanted = |topic: &TopicDescription| {
+    let is_selected = |topic: &TopicDescription| {
         pattern.as_ref().is_none_or(|pattern| pattern.matches(&topic.name))
             && !(options.has("exclude-internal") && java::is_internal(&topic.name))
     };
-    Ok(topics.into_values().filter_map(Result::ok).filter(is_wanted).collect())
+    Ok(topics.into_values().filter_map(Result::ok).filter(is_selected).collect())
 }
 
 fn check_existence(options: &Options, topics: &[TopicDescription]) -> Result<(), Failure> {
@@ -257,7 +257,8 @@ async fn delete(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replicas that may lead although they are not in sync (KIP-966), by partition: eligible ones, and the last leader.
+/// The eligible leader replicas (ELR) and the last known ELR of each partition. These replicas may lead although they are not in
+/// sync (KIP-966).
 type Eligible = BTreeMap<(String, i32), (Vec<i32>, Vec<i32>)>;
 
 async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
@@ -297,7 +298,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
     Ok(())
 }
 
-/// `None` where the brokers cannot say.
+/// Fetches the eligible leader replicas. Returns `None` if the brokers do not support DescribeTopicPartitions.
 async fn eligible(
     options: &Options,
     cluster: &Cluster,
@@ -331,7 +332,7 @@ async fn eligible(
     }
 }
 
-/// A topic and what is printed of it.
+/// A topic with the data that `--describe` prints.
 struct View<'a> {
     options: &'a Options,
     topic: &'a TopicDescription,
@@ -371,7 +372,7 @@ impl View<'_> {
         self.moving.get(&(self.topic.name.clone(), partition.index))
     }
 
-    /// How many replicas there are, without those that are being made.
+    /// Returns the replication factor, excluding replicas that a reassignment is adding.
     fn factor(&self, partition: &Partition) -> usize {
         let adding = self.reassignment(partition).map_or(0, |moving| moving.adding.len());
         partition.replicas.len().saturating_sub(adding)
@@ -404,13 +405,13 @@ impl View<'_> {
             let (adding, removing) = (joined(moving.adding.iter()), joined(moving.removing.iter()));
             write!(out, "\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")?;
         }
-        let of_partition = |eligible: &Eligible| {
+        let elr_lists = |eligible: &Eligible| {
             let lists =
                 eligible.get(&(self.topic.name.clone(), partition.index.0)).cloned().unwrap_or_default();
             (joined(lists.0.iter()), joined(lists.1.iter()))
         };
         let unknown = || ("N/A".to_owned(), "N/A".to_owned());
-        let (eligible, last) = self.eligible.map_or_else(unknown, of_partition);
+        let (eligible, last) = self.eligible.map_or_else(unknown, elr_lists);
         Ok(writeln!(out, "\tElr: {eligible}\tLastKnownElr: {last}")?)
     }
 }

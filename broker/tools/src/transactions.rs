@@ -1,4 +1,4 @@
-//! `kafka-transactions`: transactional ids, the producers of a partition, and transactions that nobody ends.
+//! `kafka-transactions`: shows transactional ids and the producers of a partition, and finds and aborts hanging transactions.
 
 use milena_client::{ClientError, Connection, Refused};
 use milena_protocol::messages::describe_producers::{PartitionResponse, ProducerState, TopicRequest};
@@ -22,20 +22,20 @@ const ABOUT: &str =
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
-    ("duration-filter", Takes::Value, "list: only what is open for longer, in milliseconds"),
+    ("duration-filter", Takes::Value, "list: only transactions that are open for longer than this, in milliseconds"),
     ("transactional-id-pattern", Takes::Value, "list: a regular expression for the whole id"),
     ("transactional-id", Takes::Value, "describe: the id"),
     ("transactionalId", Takes::Value, "forceTerminateTransaction: the id"),
     ("topic", Takes::Value, "the topic"),
     ("partition", Takes::Value, "the partition of the topic"),
-    ("broker-id", Takes::Value, "describe-producers, find-hanging: ask this replica, not the leader"),
-    ("max-transaction-timeout", Takes::Value, "find-hanging: minutes that a transaction may take [15]"),
-    ("start-offset", Takes::Value, "abort: where the transaction begins"),
-    ("producer-id", Takes::Value, "abort: the producer, in place of the offset"),
-    ("producer-epoch", Takes::Value, "abort: its epoch"),
+    ("broker-id", Takes::Value, "describe-producers, find-hanging: query this replica instead of the leader"),
+    ("max-transaction-timeout", Takes::Value, "find-hanging: maximum transaction duration in minutes [15]"),
+    ("start-offset", Takes::Value, "abort: the start offset of the transaction"),
+    ("producer-id", Takes::Value, "abort: the producer id, instead of --start-offset"),
+    ("producer-epoch", Takes::Value, "abort: the producer epoch"),
     ("coordinator-epoch", Takes::Value, "abort: the epoch of the last coordinator"),
 ];
-/// How long the transaction of a producer may take that is made only to end the one before.
+/// Transaction timeout of the producer that is created only to fence the previous one.
 const FENCING_TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -52,19 +52,19 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
 }
 
-/// The end of a command, in Kafka's words.
-fn failed(what: &str, error: &ClientError) -> Failure {
+/// Builds the failure of a command, with the same wording as Kafka's tool.
+fn failed(action: &str, error: &ClientError) -> Failure {
     let cause = match error {
-        ClientError::Refused(refused) => java::message(refused),
+        ClientError::Refused(rejection) => java::message(rejection),
         error => error.to_string(),
     };
-    Failure::Failed(format!("{what}: {cause}. Enable debug logging for additional detail."))
+    Failure::Failed(format!("{action}: {cause}. Enable debug logging for additional detail."))
 }
 
-/// An id, where it is coordinated, its producer and its state.
+/// A transactional id with its coordinator, producer id and state.
 type Listed = (String, NodeId, i64, String);
 
-/// The ids of every broker that pass the filters.
+/// Lists the transactions of all brokers that match the request's filters.
 async fn listed(cluster: &Cluster, request: &ListTransactionsRequest) -> Result<Vec<Listed>, ClientError> {
     let mut listed = Vec::new();
     for broker in cluster.admin.describe_cluster().await?.brokers {
@@ -96,7 +96,7 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
     table::print(["TransactionalId", "Coordinator", "ProducerId", "TransactionState"], rows, out)
 }
 
-/// The connection to the coordinator of an id, and which broker it is.
+/// Returns the node id of a transactional id's coordinator and a connection to it.
 async fn coordinator(cluster: &Cluster, id: &str) -> Result<(NodeId, Connection), ClientError> {
     let request = FindCoordinatorRequest { key: id.into(), key_type: 1, coordinator_keys: vec![id.into()] };
     let found = cluster.ask(async || {
@@ -121,8 +121,8 @@ async fn describe(id: &str, cluster: &Cluster, out: &mut Out) -> Result<(), Fail
         Refused::check(state.error_code, None)?;
         Ok((node, state))
     });
-    let what = format!("Failed to describe transaction state of transactional-id `{id}`");
-    let (node, state) = described.await.map_err(|error| failed(&what, &error))?;
+    let action = format!("Failed to describe transaction state of transactional-id `{id}`");
+    let (node, state) = described.await.map_err(|error| failed(&action, &error))?;
     let started = Some(state.transaction_start_time_ms).filter(|time| *time >= 0);
     let or_none = |time: Option<i64>| time.map_or("None".to_owned(), |time| time.to_string());
     let partitions = state
@@ -154,14 +154,14 @@ async fn describe(id: &str, cluster: &Cluster, out: &mut Out) -> Result<(), Fail
     table::print(titles, [row], out)
 }
 
-/// `--topic` and `--partition`, which must be there.
+/// Returns the required options `--topic` and `--partition`.
 fn partition(options: &Options) -> Result<(String, i32), Failure> {
     let topic = options.required("topic")?.to_owned();
     options.required("partition")?;
     Ok((topic, options.number("partition")?.unwrap_or_default()))
 }
 
-/// The leader of a partition.
+/// Returns the leader of a partition.
 async fn leader(cluster: &Cluster, (topic, partition): &(String, i32)) -> Result<NodeId, ClientError> {
     let absent = |code| ClientError::from(Refused { code, message: None });
     cluster
@@ -179,7 +179,7 @@ async fn leader(cluster: &Cluster, (topic, partition): &(String, i32)) -> Result
         .await
 }
 
-/// The producers that a replica remembers of partitions of one topic.
+/// Returns the active producers that a replica has for partitions of one topic.
 async fn producers(
     cluster: &Cluster,
     node: NodeId,
@@ -205,10 +205,10 @@ async fn describe_producers(options: &Options, cluster: &Cluster, out: &mut Out)
         };
         producers(cluster, node, (&partition.0, vec![partition.1])).await
     };
-    let asked = broker.map_or("leader".to_owned(), |broker| format!("broker {broker}"));
-    let what =
-        format!("Failed to describe producers for partition {}-{} on {asked}", partition.0, partition.1);
-    let described = described.await.map_err(|error| failed(&what, &error))?;
+    let target = broker.map_or("leader".to_owned(), |broker| format!("broker {broker}"));
+    let action =
+        format!("Failed to describe producers for partition {}-{} on {target}", partition.0, partition.1);
+    let described = described.await.map_err(|error| failed(&action, &error))?;
     let row = |producer: ProducerState| {
         let start = producer.current_txn_start_offset;
         [
@@ -234,12 +234,12 @@ async fn describe_producers(options: &Options, cluster: &Cluster, out: &mut Out)
 async fn abort(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
     let partition = partition(options)?;
     let name = format!("{}-{}", partition.0, partition.1);
-    let what = format!("Failed to validate producer state for partition {name}");
-    let leader = leader(cluster, &partition).await.map_err(|error| failed(&what, &error))?;
+    let action = format!("Failed to validate producer state for partition {name}");
+    let leader = leader(cluster, &partition).await.map_err(|error| failed(&action, &error))?;
     let (producer_id, epoch, coordinator_epoch) = match options.number::<i64>("start-offset")? {
         Some(start) => {
             let producers = producers(cluster, leader, (&partition.0, vec![partition.1]));
-            let producers = producers.await.map_err(|error| failed(&what, &error))?;
+            let producers = producers.await.map_err(|error| failed(&action, &error))?;
             let mut active = producers.into_iter().flat_map(|partition| partition.active_producers);
             let found = active.find(|producer| producer.current_txn_start_offset == start);
             let missing = || {
@@ -278,21 +278,21 @@ async fn abort(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
         partitions
             .try_for_each(|partition| Refused::check(partition.error_code, None).map_err(ClientError::from))
     };
-    let what = format!("Failed to abort the transaction of producer {producer_id} on partition {name}");
-    aborted.await.map_err(|error| failed(&what, &error))
+    let action = format!("Failed to abort the transaction of producer {producer_id} on partition {name}");
+    aborted.await.map_err(|error| failed(&action, &error))
 }
 
-/// Takes the id over, which aborts what its producer left open.
+/// Takes over the transactional id, which aborts the open transaction of its previous producer.
 async fn terminate(id: &str, cluster: &Cluster) -> Result<(), Failure> {
     let request = InitProducerIdRequest {
         transactional_id: Some(id.into()),
         transaction_timeout_ms: FENCING_TIMEOUT_MS,
         ..InitProducerIdRequest::default()
     };
-    let taken = cluster.ask(async || {
+    let fenced = cluster.ask(async || {
         let (_, connection) = coordinator(cluster, id).await?;
         Refused::check(connection.send(&request).await?.error_code, None).map_err(ClientError::from)
     });
-    let what = format!("Failed to force terminate transactionalId `{id}`");
-    taken.await.map_err(|error| failed(&what, &error))
+    let action = format!("Failed to force terminate transactionalId `{id}`");
+    fenced.await.map_err(|error| failed(&action, &error))
 }

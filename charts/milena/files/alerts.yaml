@@ -1,5 +1,5 @@
-# Alerting rules for clusters of Milena and their operator. `make test-monitoring` holds them against series that fire each, and
-# against a living cluster.
+# Alerting rules for Milena clusters and the operator. `make test-monitoring` tests them against series that trigger each alert,
+# and against a running cluster.
 groups:
   - name: milena
     rules:
@@ -14,7 +14,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.cluster }} have fewer replicas in sync than min.insync.replicas: producers with acks=all are refused"
+          summary: "{{ $value }} partitions of {{ $labels.cluster }} have fewer replicas in sync than min.insync.replicas: writes with acks=all are rejected"
       - alert: MilenaPartitionsUnderReplicated
         expr: sum by (cluster) (milena_under_replicated_partitions) > 0
         for: 10m   # longer than a rolling restart leaves one partition behind
@@ -32,7 +32,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "Prometheus does not reach {{ $value }} registered brokers of {{ $labels.cluster }}"
+          summary: "Prometheus cannot scrape {{ $value }} registered brokers of {{ $labels.cluster }}"
       - alert: MilenaBrokerFenced
         expr: max by (cluster) (milena_cluster_fenced_brokers) > 0
         for: 5m
@@ -66,7 +66,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} reads nothing of {{ $labels.topic }}, and its lag grows"
+          summary: "Group {{ $labels.group }} has stopped consuming {{ $labels.topic }}, and its lag is growing"
       - alert: MilenaGroupFallsBehind
         expr: |-
           sum by (cluster, group, topic) (milena_group_lag)
@@ -74,7 +74,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} needs {{ $value | humanizeDuration }} for the records of {{ $labels.topic }} that wait for it"
+          summary: "Group {{ $labels.group }} needs {{ $value | humanizeDuration }} to consume its backlog in {{ $labels.topic }}"
       - alert: MilenaProducersRefused
         expr: |-
           sum by (cluster) (rate(milena_topic_failed_produce_requests_total[5m]))
@@ -82,7 +82,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }} refuses {{ $value | humanizePercentage }} of all writes"
+          summary: "{{ $labels.cluster }} rejects {{ $value | humanizePercentage }} of all writes"
       - alert: MilenaProduceSlow
         expr: |-
           histogram_quantile(0.99, sum by (cluster, le) (rate(milena_request_time_seconds_bucket{api="Produce"}[5m]))) > 0.5
@@ -95,19 +95,19 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may open"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit"
       - alert: MilenaCompactionStopped
         expr: milena_uncleanable_partitions > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} no longer compacts {{ $value }} partitions; its log names the reason"
+          summary: "{{ $labels.instance }} no longer compacts {{ $value }} partitions; see its log for the reason"
       - alert: MilenaTransactionHangs
         expr: milena_late_transaction_partitions > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Readers of committed records stand still in {{ $value }} partitions of {{ $labels.instance }}; kafka-transactions find-hanging names the transaction"
+          summary: "A hanging transaction blocks read_committed consumers in {{ $value }} partitions of {{ $labels.instance }}; run kafka-transactions find-hanging"
       - alert: MilenaCertificateExpires
         expr: milena_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 5m
@@ -119,7 +119,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The new certificate of the listener {{ $labels.listener }} of {{ $labels.instance }} cannot be used; its log names the reason"
+          summary: "The new certificate of the listener {{ $labels.listener }} of {{ $labels.instance }} cannot be used; see its log for the reason"
       - alert: MilenaMetadataBehind
         expr: |-
           changes(milena_metadata_offset[2m]) == 0
@@ -133,4 +133,4 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The operator {{ $labels.namespace }}/{{ $labels.pod }} cannot bring a cluster or topic into its wanted state; its log names the reason"
+          summary: "The operator {{ $labels.namespace }}/{{ $labels.pod }} fails to reconcile a cluster or topic; see its log for the reason"

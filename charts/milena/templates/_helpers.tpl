@@ -2,7 +2,7 @@
 {{- default .Chart.Name .Values.nameOverride | trunc 63 | trimSuffix "-" }}
 {{- end }}
 
-{{/* The release's name, unless it already says milena. */}}
+{{/* The release name, followed by the chart name unless the release name already contains it. */}}
 {{- define "milena.fullname" -}}
 {{- if .Values.fullnameOverride }}
 {{- .Values.fullnameOverride | trunc 46 | trimSuffix "-" }}
@@ -42,7 +42,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) }}
 {{- end }}
 
-{{/* A pod that may do nothing but run: not root, no capabilities, the runtime's system calls only. */}}
+{{/* A restricted pod: non-root, no capabilities, and the default seccomp profile of the runtime. */}}
 {{- define "milena.podSecurityContext" -}}
 {{- toYaml .Values.podSecurityContext }}
 {{- end }}

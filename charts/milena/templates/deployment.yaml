@@ -26,7 +26,7 @@ spec:
       serviceAccountName: {{ include "milena.serviceAccountName" . }}
       automountServiceAccountToken: true
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 120   # the last operator lets go of the finalizers of topics
+      terminationGracePeriodSeconds: 120   # time for the last operator pod to remove its finalizers
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}

@@ -1,4 +1,4 @@
-{{- /* Objects of the Prometheus operator and of Grafana's sidecar, for clusters that have them. */}}
+{{- /* Optional objects for the Prometheus operator and for Grafana's dashboard sidecar. */}}
 {{- $name := include "milena.fullname" . }}
 {{- with .Values.monitoring }}
 {{- if .podMonitor.enabled }}

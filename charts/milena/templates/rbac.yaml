@@ -1,20 +1,20 @@
-{{- /* What the operator may do in the namespaces that it serves, and nothing else. */}}
+{{- /* The complete list of the operator's permissions in the watched namespaces. */}}
 {{- define "milena.rules" -}}
 - apiGroups: [kafka.milena.dev]
   resources: [kafkaclusters, kafkatopics, kafkausers]
   verbs: [get, list, watch]
 - apiGroups: [kafka.milena.dev]
-  resources: [kafkatopics, kafkausers]   # their finalizers
+  resources: [kafkatopics, kafkausers]   # to set their finalizers
   verbs: [patch]
 - apiGroups: [kafka.milena.dev]
   resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status]
   verbs: [patch]
 - apiGroups: [kafka.milena.dev]
-  resources: [kafkaclusters/finalizers]   # to be named as an owner whose deletion waits, where that is checked
+  resources: [kafkaclusters/finalizers]   # to set blockOwnerDeletion, if admission checks it
   verbs: [update]
-# What a cluster consists of. Kubernetes deletes it with the owner.
+# The objects of a cluster. Kubernetes deletes them with their owner.
 - apiGroups: [apps]
-  resources: [statefulsets]   # delete: of controllers that are needed no more, and to change the class of volumes
+  resources: [statefulsets]   # delete: to remove unused controllers, and to change the storage class
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [""]
   resources: [configmaps]
@@ -23,7 +23,7 @@
   resources: [serviceaccounts]
   verbs: [get, list, watch, create, patch]
 - apiGroups: [""]
-  resources: [services]   # delete: of listeners and brokers that are gone
+  resources: [services]   # delete: for removed listeners and brokers
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
@@ -32,25 +32,25 @@
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [""]
-  resources: [secrets]   # of clusters and users; get: also those that listeners and users name
+  resources: [secrets]   # for clusters and users; get: also Secrets that listeners and users refer to
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [cert-manager.io]
-  resources: [certificates]   # of listeners with an issuerRef
+  resources: [certificates]   # for listeners with an issuerRef
   verbs: [get, list, create, patch, delete]
 - apiGroups: [gateway.networking.k8s.io]
-  resources: [tlsroutes, httproutes]   # of listeners and consoles with a gateway
+  resources: [tlsroutes, httproutes]   # for listeners and consoles with a gateway
   verbs: [get, list, create, patch, delete]
 - apiGroups: [""]
-  resources: [persistentvolumeclaims]   # patch: they grow; delete: of nodes that left, and for another class
+  resources: [persistentvolumeclaims]   # patch: to expand; delete: for removed nodes and storage class changes
   verbs: [list, watch, patch, delete]
 - apiGroups: [""]
-  resources: [pods]   # to label them with their zone, where Kubernetes does not
+  resources: [pods]   # to label them with their zone, if Kubernetes does not
   verbs: [list, watch, patch]
 - apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]
 - apiGroups: [events.k8s.io]
-  resources: [events]   # list: they say why Kubernetes does not create a pod
+  resources: [events]   # list: to find out why Kubernetes does not create a pod
   verbs: [list, create, patch]
 {{- end }}
 {{- if .Values.rbac.create }}
@@ -82,8 +82,8 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- end }}
 {{- if .Values.watchNamespaces }}
-# A namespace that is deleted takes the Role in it along, maybe before the topics and users in it are let go: the right to take
-# their finalizers off must outlive it.
+# Deleting a namespace deletes its Role, possibly before the finalizers of its topics and users are removed. The permission to
+# remove them is therefore cluster-wide.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -184,7 +184,7 @@ rules:
     resourceNames: [{{ $name }}]
     verbs: [get, update]
   - apiGroups: [apps]
-    resources: [deployments]   # whether it is stopped for good
+    resources: [deployments]   # to check whether the operator is deleted or scaled to zero
     resourceNames: [{{ $name }}]
     verbs: [get]
 ---

@@ -1,6 +1,6 @@
 {{- /*
-Before anything is deleted: a topic with deletionPolicy Delete has a finalizer that only the operator lets go. Without the
-operator its deletion would hang, so the uninstall is refused while there are any, and says which.
+A pre-delete hook. A topic with deletionPolicy Delete has a finalizer that only the operator removes, so its deletion would
+hang without the operator. This Job fails the uninstall while such topics exist, and lists them.
 */}}
 {{- if .Values.uninstallGuard.enabled }}
 apiVersion: batch/v1

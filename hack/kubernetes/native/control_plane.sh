@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# etcd, API server, controller manager, scheduler and DNS as host processes on the bridge's address.
+# Starts etcd, the API server, the controller manager, the scheduler and DNS as host processes on the bridge's address.
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
 
@@ -70,7 +70,7 @@ CORE
 start coredns coredns -conf "$conf/Corefile"
 wait_for 60 "the cluster's DNS" bash -c 'exec 3<> /dev/tcp/127.0.0.1/8181'
 
-# Logs and exec go from the API server to the kubelet with a certificate that carries no group of its own.
+# For logs and exec, the API server calls the kubelet with a certificate that has no group, so its user needs a binding.
 kubectl create clusterrolebinding kube-apiserver-kubelet-client --clusterrole=system:kubelet-api-admin \
   --user=kube-apiserver-kubelet-client > /dev/null
 kubectl apply -f - > /dev/null <<YAML

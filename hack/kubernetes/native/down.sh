@@ -6,7 +6,7 @@ folder=$(cd "$(dirname "$0")" && pwd)
 
 [[ -d $run ]] || exit 0
 
-# Containers outlive kubelet and containerd: they are removed while containerd still answers.
+# Containers outlive the kubelet and containerd, so remove them while containerd is still running.
 remove_containers() {
   local node=$1 task container
   alive "containerd-$node" || return 0
@@ -25,7 +25,7 @@ remove_containers() {
   done
 }
 
-# Shims whose task had ended already. They carry the address of our own containerd.
+# Kills the shims whose task has already ended. They are identified by the address of this cluster's containerd.
 end_shims() {
   local process
   for process in /proc/[0-9]*; do
@@ -40,7 +40,7 @@ unmount_all() {
     while read -r mount; do umount -l "$mount" || true; done
 }
 
-# The nodes' own groups. Where containerd had died before, there are processes of containers in them still.
+# Removes the cgroups of the nodes. If containerd crashed earlier, they may still contain container processes.
 remove_cgroups() {
   local node root process
   for node in $(nodes); do

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Remembers what the machine was like before, and makes it so again: kernel settings, folders, network namespaces.
+# Saves and restores the state of the machine: kernel settings, directories and network namespaces.
 # Usage: machine.sh remember | machine.sh restore
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
@@ -22,7 +22,7 @@ case $1 in
     [[ -d $before ]] || exit 0
     network_namespaces | { grep '^cni-' || true; } | { grep -vxFf "$before/network_namespaces" || true; } |
       while read -r namespace; do ip netns delete "$namespace" || true; done
-    # What is in a folder that was there already: only that which carries our networks' names.
+    # In a directory that existed before, delete only the files that are named after this cluster's networks.
     rm -f /var/lib/cni/results/milena-n[0-9]*
     while read -r folder; do rm -rf "$folder"; done < "$before/absent"
     while read -r setting value; do

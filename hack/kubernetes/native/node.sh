@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# One node as host processes: containerd and kubelet (n1 brings kube-proxy too, which serves the whole machine).
+# Starts one node as host processes: containerd and kubelet. Node n1 also starts kube-proxy, which serves the whole machine.
 # Usage: node.sh NUMBER
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
@@ -39,7 +39,7 @@ state = "$node/state"
       SystemdCgroup = false
 TOML
 
-# Every cgroup v1 hierarchy wants the folder made; cpuset works only with cpus and mems filled in.
+# With cgroup v1, every hierarchy needs the directory, and cpuset works only after cpus and mems are set.
 group_folders() {
   if [[ -f /sys/fs/cgroup/cgroup.controllers ]]; then
     mkdir -p "/sys/fs/cgroup/$name"
@@ -86,7 +86,7 @@ resolvConf: $node/resolv.conf
 podLogsDir: $node/logs
 volumePluginDir: $node/volume-plugins
 YAML
-# Pods resolve through the cluster's DNS alone.
+# Pods resolve names only through the cluster's DNS.
 : > "$node/resolv.conf"
 
 start "containerd-$name" containerd --config "$node/containerd.toml"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Brings up a real Kubernetes as host processes: control plane, then NODES nodes (default 1), each in its own zone.
+# Starts a real Kubernetes as host processes: the control plane, then NODES nodes (default 1) in separate zones.
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
 folder=$(cd "$(dirname "$0")" && pwd)
 
 count=${NODES:-1}
-((count >= 1 && count <= nodes_max)) || die "NODES must lie between 1 and $nodes_max"
+((count >= 1 && count <= nodes_max)) || die "NODES must be between 1 and $nodes_max"
 [[ $EUID -eq 0 ]] || die "the native Kubernetes runs as root"
 
 is_up() {
@@ -16,7 +16,7 @@ is_up() {
 }
 
 ! is_up || exit 0
-# The rest of one that was stopped half-way, or that a restart of the machine ended.
+# Clean up a cluster that was only partly started or stopped, or that a reboot ended.
 "$folder/down.sh"
 
 began=$SECONDS
@@ -35,7 +35,7 @@ for number in $(seq "$count"); do
   kubectl wait --for=condition=Ready "node/n$number" --timeout=90s > /dev/null
 done
 wait_for 60 "the default service account" kubectl get serviceaccount default
-# With sudo, kubectl is for the person who called it.
+# Under sudo, give the kubeconfig to the calling user.
 chown "${SUDO_UID:-0}:${SUDO_GID:-0}" "$KUBECONFIG"
 touch "$run/up"
 say "ready in $((SECONDS - began)) s: $count node(s), Kubernetes $(kubeadm version -o short)"

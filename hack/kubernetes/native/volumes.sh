@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Local persistent volumes: makes those of a node, and makes released ones anew for as long as it runs.
+# Manages local PersistentVolumes. `make` creates those of a node. `renew` keeps running and recreates released volumes.
 # Usage: volumes.sh make NODE | volumes.sh renew
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
@@ -26,7 +26,7 @@ spec:
 YAML
 }
 
-# Every volume as it is and as it changes: phase, node, name. A volume that is deleted comes by once more as it was.
+# Watches all volumes and prints their phase, node and name. A deleted volume is printed once more with its last state.
 changes() {
   kubectl get persistentvolumes --watch -o \
     jsonpath='{.status.phase}{" "}{.metadata.labels.milena\.dev/node}{" "}{.metadata.name}{"\n"}'
@@ -51,7 +51,7 @@ case $1 in
     } | kubectl apply -f - > /dev/null
     ;;
   renew)
-    # A watch ends now and then.
+    # Restart the watch whenever it ends.
     while sleep 1; do
       changes | while read -r phase node volume; do
         [[ $phase != Released ]] || renew "$node" "$volume" || true

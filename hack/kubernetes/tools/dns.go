@@ -14,8 +14,8 @@ import (
 	_ "github.com/coredns/coredns/plugin/ready"
 )
 
-// runDNS is CoreDNS with only the plugins that a cluster's DNS needs: `coredns -conf FILE`. CoreDNS's own main
-// registers global flags that the kubelet and kubectl would take for theirs.
+// runDNS runs CoreDNS with only the plugins that a cluster's DNS needs: `coredns -conf FILE`. CoreDNS's own main is not used,
+// because it registers global flags that the kubelet and kubectl would also pick up.
 func runDNS() {
 	dnsserver.Directives = []string{"bind", "ready", "errors", "cache", "kubernetes"}
 	caddy.TrapSignals()

@@ -1,6 +1,6 @@
-// Every command that a test cluster needs, in one program that is compiled and linked once. The name under which the
-// program is called chooses the command; under its own name it lists them all. The tag `clients` leaves out what the
-// nodes of a cluster run, which kind brings along.
+// One program with all commands that a test cluster needs, so that they are compiled and linked once. The name that it is called
+// by selects the command; under any other name it lists all commands. The build tag `clients` omits the cluster components, which
+// kind provides.
 package main
 
 import (
@@ -10,7 +10,7 @@ import (
 
 	helm "helm.sh/helm/v4/pkg/cmd"
 	helmkube "helm.sh/helm/v4/pkg/kube"
-	_ "k8s.io/client-go/plugin/pkg/client/auth" // How clients of any cluster log in.
+	_ "k8s.io/client-go/plugin/pkg/client/auth" // Registers the client authentication plugins.
 	"k8s.io/component-base/cli"
 	"k8s.io/component-base/logs"
 	kubectl "k8s.io/kubectl/pkg/cmd"
@@ -45,14 +45,14 @@ func runHelm() {
 	if err != nil {
 		fail(err)
 	}
-	// It has printed its error itself.
+	// The command has already printed its error.
 	if command.Execute() != nil {
 		os.Exit(1)
 	}
 }
 
 func runKubectl() {
-	// The flag -v counts while the command is still being put together.
+	// Apply the -v flag early, so that it also affects logging while the command is being constructed.
 	_, _ = logs.GlogSetter(kubectl.GetLogVerbosity(os.Args))
 	if err := cli.RunNoErrOutput(kubectl.NewDefaultKubectlCommand()); err != nil {
 		util.CheckErr(err)

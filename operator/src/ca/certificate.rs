@@ -1,4 +1,4 @@
-//! What a certificate says, read from PEM.
+//! Parses a PEM certificate into the fields that the operator needs.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -16,19 +16,19 @@ pub(crate) struct Certificate {
     pub(crate) not_before: Timestamp,
     pub(crate) not_after: Timestamp,
     pub(super) common_name: String,
-    /// By what it is told from others, as the metrics of brokers have it.
+    /// The fingerprint, in the form that broker metrics report.
     pub(crate) fingerprint: String,
-    /// Names in DNS and addresses for which it stands.
+    /// The subject alternative names: DNS names and IP addresses.
     pub(crate) names: Vec<String>,
-    /// In DER.
+    /// DER-encoded.
     public_key: Vec<u8>,
-    /// Which key it has, and which one signed it; empty where it does not say.
+    /// The subject key identifier. It and `authority_key_id` are empty if the certificate lacks the extension.
     key_id: Vec<u8>,
     authority_key_id: Vec<u8>,
 }
 
 impl Certificate {
-    /// The first certificate of a text; `None` where there is none.
+    /// Parses the first certificate in `pem`. Returns `None` if no certificate can be parsed.
     pub(crate) fn read(pem: &str) -> Option<Self> {
         let mut sections = Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
         let certificate = sections.find(|section| section.label == "CERTIFICATE")?;
@@ -61,15 +61,15 @@ impl Certificate {
         })
     }
 
-    /// Whether the private key `key`, in PEM, belongs to it.
+    /// Returns true if the PEM private key `key` matches this certificate.
     pub(crate) fn has_key(&self, key: &str) -> bool {
         KeyPair::from_pem(key.trim()).is_ok_and(|key| key.subject_public_key_info() == self.public_key)
     }
 
-    /// Whether `authority` signed it.
-    pub(crate) fn is_of(&self, authority: &Authority) -> bool {
-        Self::read(authority.certificate())
-            .is_some_and(|known| !known.key_id.is_empty() && known.key_id == self.authority_key_id)
+    /// Returns true if `ca` signed this certificate, judging by the key identifiers.
+    pub(crate) fn is_of(&self, ca: &Authority) -> bool {
+        Self::read(ca.certificate())
+            .is_some_and(|parsed| !parsed.key_id.is_empty() && parsed.key_id == self.authority_key_id)
     }
 }
 

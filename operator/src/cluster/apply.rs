@@ -1,4 +1,4 @@
-//! Server-side apply of what differs from the cached object, and of nothing else.
+//! Server-side apply of manifests. A manifest is applied only if it differs from the cached object.
 
 pub(crate) mod admin;
 pub(crate) mod evict;
@@ -23,12 +23,12 @@ use crate::report::told;
 /// Why an object could not be applied. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Error)]
 pub(crate) enum ApplyError {
-    #[error("{kind:?} {name} exists and is not this cluster's: it belongs to {owner}")]
+    #[error("{kind:?} {name} already exists and is not owned by this cluster: it belongs to {owner}")]
     ObjectConflict { kind: Kind, name: String, owner: String },
-    #[error("{kind:?} {name} belongs to an earlier cluster of this name and is about to go")]
+    #[error("{kind:?} {name} belongs to an earlier cluster with the same name and is about to be deleted")]
     EarlierCluster { kind: Kind, name: String },
     #[error(
-        "the Secret {name} cannot be used: {source}. Once it is deleted, the cluster gets another authority"
+        "the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA"
     )]
     AuthorityUnusable { name: String, source: AuthorityError },
     #[error("apply {kind:?} {name}: {}", told(source))]
@@ -36,7 +36,7 @@ pub(crate) enum ApplyError {
 }
 
 impl ApplyError {
-    /// Whether the namespace is being deleted, and the cluster with it.
+    /// Returns true if the apply failed because the namespace, and with it the cluster, is being deleted.
     pub(crate) fn is_farewell(&self) -> bool {
         let Self::ApplyFailed { source, .. } = self else { return false };
         let kube::Error::Api(status) = source.as_ref() else { return false };
@@ -54,95 +54,96 @@ impl ApplyError {
     }
 }
 
-/// What the API server made of manifests that it stores in another form (`0.5` processors become `500m`), so that the
-/// same manifest is not applied again and again; and what was written that the cache has not seen yet: an older state in
-/// the cache says nothing of what is there. One entry of each for each object at most.
+/// Prevents the same manifest from being applied repeatedly. It records manifests that the API server stores in a normalised form
+/// (a CPU value of `0.5` becomes `500m`). It also records writes that have not reached the cache yet, because the cached object
+/// is stale until then. Each map has at most one entry per object.
 #[derive(Debug, Default)]
 pub(crate) struct Normalised {
     forms: Mutex<HashMap<Place, Form>>,
-    /// What was written last, until the cache has it: its version and the manifest.
+    /// The resource version and manifest of the last write. Kept until the cache has that version.
     written: Mutex<HashMap<Place, (u64, Value)>>,
 }
 
 /// Kind, namespace and name.
 type Place = (Kind, String, String);
-/// A manifest, and the part of the stored object that it speaks of.
+/// A manifest, and the same fields as the API server stored them.
 type Form = (Value, Value);
 
 impl Normalised {
     fn matches(&self, key: &ClusterKey, manifest: &Manifest, cached: &Value) -> bool {
-        let known = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
-        let entry = known.get(&(manifest.kind, key.namespace.clone(), manifest.name.clone()));
+        let forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
+        let entry = forms.get(&(manifest.kind, key.namespace.clone(), manifest.name.clone()));
         entry.is_some_and(|(body, stored)| *body == manifest.body && project(cached, body) == *stored)
     }
 
     fn learn(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
         let entry = (manifest.kind, key.namespace.clone(), manifest.name.clone());
-        let mut known = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
         if covers(stored, &manifest.body) {
-            known.remove(&entry);
+            forms.remove(&entry);
         } else {
-            known.insert(entry, (manifest.body.clone(), project(stored, &manifest.body)));
+            forms.insert(entry, (manifest.body.clone(), project(stored, &manifest.body)));
         }
     }
 
-    /// Forgets all objects of a cluster that is gone. Names begin with the cluster's; one of another cluster whose name
-    /// begins the same is learned again.
+    /// Removes the entries of a deleted cluster, matching object names by the cluster name prefix. This can also remove entries
+    /// of another cluster with the same prefix; those are recorded again.
     pub(crate) fn forget(&self, key: &ClusterKey) {
         let others =
             |(_, namespace, name): &Place| *namespace != key.namespace || !name.starts_with(&key.name);
-        self.forms.lock().unwrap_or_else(PoisonError::into_inner).retain(|place, _| others(place));
-        self.written.lock().unwrap_or_else(PoisonError::into_inner).retain(|place, _| others(place));
+        self.forms.lock().unwrap_or_else(PoisonError::into_inner).retain(|object_key, _| others(object_key));
+        self.written.lock().unwrap_or_else(PoisonError::into_inner).retain(|object_key, _| others(object_key));
     }
 
-    /// Notes what was written, which the cache may not have yet.
+    /// Records a write that the cache may not have yet.
     fn wrote(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
-        let place = (manifest.kind, key.namespace.clone(), manifest.name.clone());
+        let object_key = (manifest.kind, key.namespace.clone(), manifest.name.clone());
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        written.extend(version(stored).map(|version| (place, (version, manifest.body.clone()))));
+        written.extend(version(stored).map(|version| (object_key, (version, manifest.body.clone()))));
     }
 
-    /// Whether what was written last, and the cache lacks, is this manifest; `None` where the cache has it.
+    /// Returns whether the last write equals `manifest`, or `None` if no write is waiting to reach the cache.
     fn wrote_same(&self, key: &ClusterKey, manifest: &Manifest, cached: Option<&Value>) -> Option<bool> {
-        let place = (manifest.kind, key.namespace.clone(), manifest.name.clone());
+        let object_key = (manifest.kind, key.namespace.clone(), manifest.name.clone());
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        let (newest, body) = written.get(&place)?;
+        let (newest, body) = written.get(&object_key)?;
         if cached.and_then(version).is_some_and(|cached| cached < *newest) {
             return Some(*body == manifest.body);
         }
-        written.remove(&place);
+        written.remove(&object_key);
         None
     }
 
     fn presence(&self, key: &ClusterKey, manifest: &Manifest, cached: Option<&Value>) -> Presence {
-        let says_the_same = |cached| covers(cached, &manifest.body) || self.matches(key, manifest, cached);
+        let is_up_to_date = |cached| covers(cached, &manifest.body) || self.matches(key, manifest, cached);
         match self.wrote_same(key, manifest, cached) {
             Some(true) => Presence::Written,
-            None if cached.is_some_and(says_the_same) => Presence::Seen,
+            None if cached.is_some_and(is_up_to_date) => Presence::Seen,
             _ => Presence::Missing,
         }
     }
 }
 
-/// Where a manifest is.
+/// Whether a manifest has been applied and has reached the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
-    /// It has yet to be written.
+    /// The manifest still has to be applied.
     Missing,
-    /// It is on its way to the cache, whose other objects may be as old.
+    /// The manifest was applied but is not in the cache yet. Other cached objects may be equally stale.
     Written,
     Seen,
 }
 
-/// Applies `manifest` unless it is there already. True when the object changed, until the cache has the change.
+/// Applies `manifest` unless the object already matches it. Returns true if the object changed, and keeps returning true until
+/// the cache has the change.
 pub(crate) async fn apply(
     client: &Client,
     key: &ClusterKey,
     manifest: &Manifest,
     cached: Option<&Value>,
-    normalised: &Normalised,
+    tracker: &Normalised,
 ) -> Result<bool, ApplyError> {
-    match normalised.presence(key, manifest, cached) {
+    match tracker.presence(key, manifest, cached) {
         Presence::Seen => return Ok(false),
         Presence::Written => return Ok(true),
         Presence::Missing => {}
@@ -156,7 +157,7 @@ pub(crate) async fn apply(
     };
     match cached {
         Some(cached) => check_owner(manifest, cached)?,
-        // Not in the cache may also mean that it lacks our label: applying would take it from its owner.
+        // The object may exist without our label, and so be missing from the cache. Applying would then take it from its owner.
         None => {
             if let Some(found) = api.get_opt(&manifest.name).await.map_err(failed)? {
                 check_owner(manifest, &serde_json::to_value(found).unwrap_or_default())?;
@@ -168,14 +169,14 @@ pub(crate) async fn apply(
     let stored = api.patch(&manifest.name, &params, &Patch::Apply(&manifest.body)).await.map_err(failed)?;
     tracing::info!(cluster = %key, kind = ?manifest.kind, name = manifest.name, "applied");
     let stored = serde_json::to_value(stored).unwrap_or_default();
-    normalised.learn(key, manifest, &stored);
-    normalised.wrote(key, manifest, &stored);
-    // Writing what was there already leaves the version as it was.
+    tracker.learn(key, manifest, &stored);
+    tracker.wrote(key, manifest, &stored);
+    // A write that changes nothing keeps the resource version.
     Ok(cached
         .is_none_or(|cached| cached["metadata"]["resourceVersion"] != stored["metadata"]["resourceVersion"]))
 }
 
-/// An object is ours when our cluster owns it, or when nobody does and it carries our labels.
+/// Checks that the object is owned by this cluster, or has no owner and carries the operator's labels.
 fn check_owner(manifest: &Manifest, found: &Value) -> Result<(), ApplyError> {
     let owners: Vec<OwnerReference> =
         serde_json::from_value(found["metadata"]["ownerReferences"].clone()).unwrap_or_default();
@@ -186,7 +187,7 @@ fn check_owner(manifest: &Manifest, found: &Value) -> Result<(), ApplyError> {
     check_owners(object, ours, &owners, is_labelled)
 }
 
-/// A Secret is ours when our cluster owns it.
+/// Checks that a Secret is owned by this cluster.
 pub(crate) fn check_secret(
     (key, uid): (&ClusterKey, &str),
     name: &str,
@@ -195,12 +196,12 @@ pub(crate) fn check_secret(
     check_owners((Kind::Secret, name), (&key.name, uid), owners, false)
 }
 
-/// `is_free` says whether an object without an owner may be taken.
+/// Checks the controller owner of an object. `may_adopt` allows an object that has no owner.
 fn check_owners(
     (kind, name): (Kind, &str),
     (cluster, uid): (&str, &str),
     owners: &[OwnerReference],
-    is_free: bool,
+    may_adopt: bool,
 ) -> Result<(), ApplyError> {
     let name = name.to_owned();
     match owners.iter().find(|owner| owner.controller == Some(true)) {
@@ -211,42 +212,42 @@ fn check_owners(
         Some(owner) => {
             Err(ApplyError::ObjectConflict { kind, name, owner: format!("{} {}", owner.kind, owner.name) })
         }
-        None if is_free => Ok(()),
-        None => Err(ApplyError::ObjectConflict { kind, name, owner: "somebody else".to_owned() }),
+        None if may_adopt => Ok(()),
+        None => Err(ApplyError::ObjectConflict { kind, name, owner: "another owner".to_owned() }),
     }
 }
 
-/// The version of an object: they grow, which Kubernetes promises from 1.35 on and always did.
+/// Returns the resource version as a number. Versions have always increased, and Kubernetes guarantees that since 1.35.
 fn version(object: &Value) -> Option<u64> {
     object["metadata"]["resourceVersion"].as_str()?.parse().ok()
 }
 
-/// Whether `stored` has every field of `wanted` with the same value; it may have more.
-fn covers(stored: &Value, wanted: &Value) -> bool {
-    match (stored, wanted) {
-        (Value::Object(stored), Value::Object(wanted)) => {
-            wanted.iter().all(|(field, value)| stored.get(field).is_some_and(|stored| covers(stored, value)))
+/// Returns true if `stored` has every field of `desired` with the same value. `stored` may have additional fields.
+fn covers(stored: &Value, desired: &Value) -> bool {
+    match (stored, desired) {
+        (Value::Object(stored), Value::Object(desired)) => {
+            desired.iter().all(|(field, value)| stored.get(field).is_some_and(|stored| covers(stored, value)))
         }
-        (Value::Array(stored), Value::Array(wanted)) => {
-            stored.len() == wanted.len()
-                && stored.iter().zip(wanted).all(|(stored, wanted)| covers(stored, wanted))
+        (Value::Array(stored), Value::Array(desired)) => {
+            stored.len() == desired.len()
+                && stored.iter().zip(desired).all(|(stored, desired)| covers(stored, desired))
         }
-        (stored, wanted) => stored == wanted,
+        (stored, desired) => stored == desired,
     }
 }
 
-/// The part of `stored` that `wanted` speaks of.
-fn project(stored: &Value, wanted: &Value) -> Value {
-    match (stored, wanted) {
-        (Value::Object(stored), Value::Object(wanted)) => {
+/// Returns the fields of `stored` that also appear in `desired`.
+fn project(stored: &Value, desired: &Value) -> Value {
+    match (stored, desired) {
+        (Value::Object(stored), Value::Object(desired)) => {
             let part = |(field, value)| {
                 let stored: &Value = stored.get(field)?;
                 Some((String::clone(field), project(stored, value)))
             };
-            Value::Object(wanted.iter().filter_map(part).collect::<Map<_, _>>())
+            Value::Object(desired.iter().filter_map(part).collect::<Map<_, _>>())
         }
-        (Value::Array(stored), Value::Array(wanted)) if stored.len() == wanted.len() => {
-            Value::Array(stored.iter().zip(wanted).map(|(stored, wanted)| project(stored, wanted)).collect())
+        (Value::Array(stored), Value::Array(desired)) if stored.len() == desired.len() => {
+            Value::Array(stored.iter().zip(desired).map(|(stored, desired)| project(stored, desired)).collect())
         }
         (stored, _) => stored.clone(),
     }
@@ -264,30 +265,30 @@ mod tests {
 
     #[test]
     fn defaults_that_the_server_adds_are_no_difference() {
-        let wanted = json!({"spec": {"ports": [{"port": 1}], "type": "ClusterIP"}});
+        let desired = json!({"spec": {"ports": [{"port": 1}], "type": "ClusterIP"}});
         assert!(covers(
             &json!({"spec": {"ports": [{"port": 1, "protocol": "TCP"}], "type": "ClusterIP", "x": 1}}),
-            &wanted
+            &desired
         ));
-        assert!(!covers(&json!({"spec": {"ports": [{"port": 2}], "type": "ClusterIP"}}), &wanted));
+        assert!(!covers(&json!({"spec": {"ports": [{"port": 2}], "type": "ClusterIP"}}), &desired));
         assert!(!covers(
             &json!({"spec": {"ports": [{"port": 1}, {"port": 2}], "type": "ClusterIP"}}),
-            &wanted
+            &desired
         ));
-        assert!(!covers(&json!({"spec": {"type": "ClusterIP"}}), &wanted));
+        assert!(!covers(&json!({"spec": {"type": "ClusterIP"}}), &desired));
     }
 
     #[test]
     fn what_the_server_writes_differently_is_learned_and_its_drift_still_seen() {
         let key = ClusterKey::new("ns", "c");
-        let wanted = manifest(json!({"cpu": "0.5", "name": "x"}));
-        let normalised = Normalised::default();
+        let desired = manifest(json!({"cpu": "0.5", "name": "x"}));
+        let tracker = Normalised::default();
         let stored = json!({"cpu": "500m", "name": "x", "extra": true});
-        assert!(!normalised.matches(&key, &wanted, &stored));
-        normalised.learn(&key, &wanted, &stored);
-        assert!(normalised.matches(&key, &wanted, &json!({"cpu": "500m", "name": "x", "extra": false})));
-        assert!(!normalised.matches(&key, &wanted, &json!({"cpu": "900m", "name": "x"})));
-        assert!(!normalised.matches(&key, &manifest(json!({"cpu": "0.7"})), &stored));
+        assert!(!tracker.matches(&key, &desired, &stored));
+        tracker.learn(&key, &desired, &stored);
+        assert!(tracker.matches(&key, &desired, &json!({"cpu": "500m", "name": "x", "extra": false})));
+        assert!(!tracker.matches(&key, &desired, &json!({"cpu": "900m", "name": "x"})));
+        assert!(!tracker.matches(&key, &manifest(json!({"cpu": "0.7"})), &stored));
     }
 
     #[test]
@@ -296,26 +297,26 @@ mod tests {
         let object =
             |version: &str, port: i32| json!({"metadata": {"resourceVersion": version}, "port": port});
         let (before, after) = (object("7", 1), object("9", 2));
-        let wanted = manifest(json!({"port": 2}));
-        let normalised = Normalised::default();
-        assert_eq!(normalised.presence(&key, &wanted, Some(&before)), Presence::Missing);
-        normalised.wrote(&key, &wanted, &after);
-        assert_eq!(normalised.presence(&key, &wanted, Some(&before)), Presence::Written);
+        let desired = manifest(json!({"port": 2}));
+        let tracker = Normalised::default();
+        assert_eq!(tracker.presence(&key, &desired, Some(&before)), Presence::Missing);
+        tracker.wrote(&key, &desired, &after);
+        assert_eq!(tracker.presence(&key, &desired, Some(&before)), Presence::Written);
         let other = manifest(json!({"port": 1}));
-        assert_eq!(normalised.presence(&key, &other, Some(&before)), Presence::Missing, "there is 2");
-        assert_eq!(normalised.presence(&key, &wanted, Some(&after)), Presence::Seen);
-        assert_eq!(normalised.presence(&key, &wanted, None), Presence::Missing, "deleted since");
+        assert_eq!(tracker.presence(&key, &other, Some(&before)), Presence::Missing, "the last write set port 2");
+        assert_eq!(tracker.presence(&key, &desired, Some(&after)), Presence::Seen);
+        assert_eq!(tracker.presence(&key, &desired, None), Presence::Missing, "the object was deleted after the write");
     }
 
     #[test]
     fn an_object_is_taken_only_from_nobody_or_from_ourselves() {
         let owner = |kind, name, uid| json!([{"apiVersion": "v1", "kind": kind, "name": name, "uid": uid, "controller": true}]);
-        let wanted = manifest(
+        let desired = manifest(
             json!({"metadata": {"labels": {"a": "b"}, "ownerReferences": owner("KafkaCluster", "c", "1")}}),
         );
         let check = |owners: Value, labels: Value| {
             let found = json!({"metadata": {"labels": labels, "ownerReferences": owners}});
-            check_owner(&wanted, &found).map_err(|error| error.reason())
+            check_owner(&desired, &found).map_err(|error| error.reason())
         };
         assert_eq!(check(owner("KafkaCluster", "c", "1"), json!({})), Ok(()));
         assert_eq!(check(owner("KafkaCluster", "c", "2"), json!({})), Err("EarlierCluster"));

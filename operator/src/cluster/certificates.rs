@@ -1,7 +1,7 @@
-//! The certificates of a cluster: the Secrets that `plan` decides on, and what clients and nodes get from elsewhere.
+//! Manages the certificates of a cluster: the Secrets that `plan` computes, and externally provided certificates.
 //!
-//! What was made cannot be made a second time: before anything is written, the Secrets are read from the API server, and each write
-//! holds for the version that was read. A Secret that is not the cluster's own is never touched.
+//! A generated key cannot be recreated. The Secrets are therefore read from the API server before any write, and each write is
+//! conditional on the resource version that was read. A Secret that the cluster does not own is never modified.
 
 pub(crate) mod names;
 pub(crate) mod plan;
@@ -26,48 +26,48 @@ use crate::operator::Operator;
 use crate::report::told;
 use plan::{AUTHORITY, CERTIFICATE, Files, Planned, Secrets, Wanted};
 
-/// On a pod: the certificates that it has been shown.
+/// Pod annotation with a hash of the certificates that the pod should have.
 const SHOWN_ANNOTATION: &str = "kafka.milena.dev/certificates";
-/// The volume of a pod with the certificate of its role.
+/// Name of the pod volume that holds the certificate of the pod's role.
 pub(crate) const VOLUME: &str = "certificates";
 
-/// Has the Secrets of a cluster with the UID `uid` be what they shall be.
+/// Creates or updates the certificate Secrets of the cluster whose UID is `uid`.
 pub(super) async fn tend(
     operator: &Operator,
-    wanted: &Wanted<'_>,
+    desired: &Wanted<'_>,
     (uid, observed): (&str, &ObservedCluster),
 ) -> Result<Planned, ApplyError> {
     let now = Timestamp::now();
-    let name = wanted.key.authority_secret();
+    let name = desired.key.authority_secret();
     let unusable = |source| ApplyError::AuthorityUnusable { name: name.clone(), source };
-    let cached = cached(operator, wanted);
-    let mut planned = plan::plan(wanted, &cached, None, now).map_err(unusable)?;
+    let cached = cached(operator, desired);
+    let mut certificate_plan = plan::plan(desired, &cached, None, now).map_err(unusable)?;
     let mut reports = None;
-    if planned.waits_for.is_some() {
+    if certificate_plan.waits_for.is_some() {
         let pods = observed.pods.values().map(|pod| &**pod).filter(|pod| has_certificates(pod));
-        reports = Some(reports::ask(pods, &wanted.other_listeners).await);
-        planned = plan::plan(wanted, &cached, reports.as_ref(), now).map_err(unusable)?;
+        reports = Some(reports::ask(pods, &desired.other_listeners).await);
+        certificate_plan = plan::plan(desired, &cached, reports.as_ref(), now).map_err(unusable)?;
     }
-    if planned.secrets.iter().all(|(name, files)| cached.get(name) == Some(files)) {
-        show(&operator.client, wanted.key, observed, &cached).await;
-        return Ok(planned);
+    if certificate_plan.secrets.iter().all(|(name, files)| cached.get(name) == Some(files)) {
+        show(&operator.client, desired.key, observed, &cached).await;
+        return Ok(certificate_plan);
     }
-    let api: Api<Secret> = Api::namespaced(operator.client.clone(), &wanted.key.namespace);
-    let present = read(&api, (wanted.key, uid), planned.secrets.keys()).await?;
+    let api: Api<Secret> = Api::namespaced(operator.client.clone(), &desired.key.namespace);
+    let present = read(&api, (desired.key, uid), certificate_plan.secrets.keys()).await?;
     let contents = present.iter().map(|(name, secret)| (name.clone(), files(secret))).collect();
-    let planned = plan::plan(wanted, &contents, reports.as_ref(), now).map_err(unusable)?;
-    // A certificate is worth nothing without the authority that signed it.
-    let mut order: Vec<_> = planned.secrets.iter().collect();
+    let certificate_plan = plan::plan(desired, &contents, reports.as_ref(), now).map_err(unusable)?;
+    // Write the CA Secret first, because a certificate is useless without the CA that signed it.
+    let mut order: Vec<_> = certificate_plan.secrets.iter().collect();
     order.sort_by_key(|(secret, _)| **secret != name);
-    for (name, wanted_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files)) {
-        write(&api, (wanted.key, uid), (name, wanted_files), present.get(name)).await?;
+    for (name, desired_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files)) {
+        write(&api, (desired.key, uid), (name, desired_files), present.get(name)).await?;
     }
-    Ok(planned)
+    Ok(certificate_plan)
 }
 
-fn cached(operator: &Operator, wanted: &Wanted<'_>) -> Secrets {
-    let key = wanted.key;
-    let names = wanted.pools.keys().map(|role| key.pods(*role));
+fn cached(operator: &Operator, desired: &Wanted<'_>) -> Secrets {
+    let key = desired.key;
+    let names = desired.pools.keys().map(|role| key.pods(*role));
     let names = names.chain([key.authority_secret(), key.trust_secret()]);
     let secret = |name: String| {
         let secret = operator.caches.certificates.get(&key.namespace, &name)?;
@@ -76,13 +76,13 @@ fn cached(operator: &Operator, wanted: &Wanted<'_>) -> Secrets {
     names.filter_map(secret).collect()
 }
 
-/// The contents of a Secret.
+/// Returns the contents of a Secret as text files.
 pub(crate) fn files(secret: &Secret) -> Files {
     let data = secret.data.iter().flatten();
     data.map(|(name, contents)| (name.clone(), String::from_utf8_lossy(&contents.0).into_owned())).collect()
 }
 
-/// Reads the Secrets that there are, and stops before one that is somebody else's.
+/// Reads the existing Secrets from the API server. Fails if the cluster does not own one of them.
 async fn read(
     api: &Api<Secret>,
     (key, uid): (&ClusterKey, &str),
@@ -142,21 +142,22 @@ fn has_certificates(pod: &Pod) -> bool {
     volumes.into_iter().flatten().any(|volume| volume.name == VOLUME)
 }
 
-/// Has the kubelets look at changed certificates at once: they do with every change of a pod, else within a minute or two.
+/// Annotates the pods so that kubelets refresh changed certificates immediately. A kubelet refreshes Secret volumes on every pod
+/// change, and otherwise within a minute or two.
 async fn show(client: &Client, key: &ClusterKey, observed: &ObservedCluster, secrets: &Secrets) {
     let api: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     for ((role, _), pod) in observed.pods.iter().filter(|(_, pod)| has_certificates(pod)) {
         let Some(files) = secrets.get(&key.pods(*role)) else { continue };
-        let shown =
+        let hash =
             [CERTIFICATE, AUTHORITY].map(|name| files.get(name).map(String::as_str).unwrap_or_default());
-        let shown = hash_of(&shown.concat());
-        if pod.annotations().get(SHOWN_ANNOTATION) == Some(&shown) {
+        let hash = hash_of(&hash.concat());
+        if pod.annotations().get(SHOWN_ANNOTATION) == Some(&hash) {
             continue;
         }
-        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: shown}}});
+        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: hash}}});
         let name = pod.name_any();
         if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %key, name, error = told(&error), "its certificates come later");
+            tracing::warn!(cluster = %key, name, error = told(&error), "cannot annotate pod; its certificates will be refreshed later");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What there is of a cluster, read from the caches.
+//! The observed state of a cluster's Kubernetes objects, read from the caches.
 
 pub(crate) mod kafka;
 pub(crate) mod log_dirs;
@@ -30,37 +30,37 @@ use crate::names::{
     MANAGER, Role,
 };
 
-/// Pods of a role that are looked for.
+/// Maximum number of pods per role that are looked up.
 const PODS_MAX: i32 = 1000;
 
 /// Role and node id.
 pub(crate) type Node = (Role, i32);
 
-/// A moment's view of a cluster.
+/// A snapshot of a cluster's Kubernetes objects.
 #[derive(Debug, Default)]
 pub(crate) struct ObservedCluster {
-    /// The objects that `build` names, as the API server has them.
+    /// The current state of the objects that `resources` builds.
     pub(crate) objects: HashMap<(Kind, String), Value>,
     pub(crate) stateful_sets: BTreeMap<Role, Arc<StatefulSet>>,
     /// By role and node id.
     pub(crate) pods: BTreeMap<(Role, i32), Arc<Pod>>,
-    /// By node and volume; those included that an earlier cluster of this name left.
+    /// By node and volume index. Includes PVCs left by an earlier cluster with the same name.
     pub(crate) claims: BTreeMap<(Node, i32), Arc<PersistentVolumeClaim>>,
 }
 
-/// Looks up what a cluster has of the pods that `spec` names, and of those that exist beyond them.
+/// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
 pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> ObservedCluster {
     let mut observed = ObservedCluster::default();
-    let is_ours = |claim: &PersistentVolumeClaim| {
-        claim.namespace().as_ref() == Some(&key.namespace) && node_of(key, claim).is_some()
+    let is_ours = |pvc: &PersistentVolumeClaim| {
+        pvc.namespace().as_ref() == Some(&key.namespace) && node_of(key, pvc).is_some()
     };
-    let claims = caches.claims.filter(is_ours).into_iter();
-    observed.claims = claims.filter_map(|claim| Some((node_of(key, &claim)?, claim))).collect();
+    let pvcs = caches.claims.filter(is_ours).into_iter();
+    observed.claims = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, pvc))).collect();
     observed.add(Kind::ServiceAccount, &caches.service_accounts, key, key.brokers());
     observed.add(Kind::Service, &caches.services, key, key.bootstrap_service());
     observed.add(Kind::Service, &caches.services, key, key.console());
     let controllers = spec.controllers.as_ref().map_or(0, |controllers| controllers.replicas);
-    for (role, wanted) in [(Role::Broker, spec.brokers), (Role::Controller, controllers)] {
+    for (role, desired) in [(Role::Broker, spec.brokers), (Role::Controller, controllers)] {
         let name = key.pods(role);
         observed.add(Kind::Service, &caches.services, key, key.headless_service(role));
         observed.add(Kind::ConfigMap, &caches.config_maps, key, name.clone());
@@ -69,8 +69,8 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
         observed.add(Kind::StatefulSet, &caches.stateful_sets, key, name.clone());
         let set = caches.stateful_sets.get(&key.namespace, &name);
         observed.stateful_sets.extend(set.map(|set| (role, set)));
-        // A pod that is told to go is there until it has stopped, and its volume is there longer.
-        let count = wanted.max(observed.replicas(role)).max(observed.volumes(role)).clamp(0, PODS_MAX);
+        // A removed pod exists until it has stopped, and its PVC exists even longer.
+        let count = desired.max(observed.replicas(role)).max(observed.volumes(role)).clamp(0, PODS_MAX);
         for id in role.first_id()..role.first_id() + count {
             if role == Role::Broker {
                 observed.add(Kind::Service, &caches.services, key, key.broker(id));
@@ -87,22 +87,22 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
     observed
 }
 
-/// How much a claim asks for.
-pub(super) fn size_of(claim: &PersistentVolumeClaim) -> Option<&str> {
-    let resources = claim.spec.as_ref()?.resources.as_ref()?;
+/// Returns the storage size that a PVC requests.
+pub(super) fn size_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
+    let resources = pvc.spec.as_ref()?.resources.as_ref()?;
     resources.requests.as_ref()?.get("storage").map(|quantity| quantity.0.as_str())
 }
 
-/// The node whose volume a claim is for, and which of its volumes, if the node is one of the cluster `key`.
-fn node_of(key: &ClusterKey, claim: &PersistentVolumeClaim) -> Option<(Node, i32)> {
-    let name = claim.metadata.name.as_deref()?;
+/// Returns the node and volume index of a PVC, or `None` if it does not belong to the cluster `key`.
+fn node_of(key: &ClusterKey, pvc: &PersistentVolumeClaim) -> Option<(Node, i32)> {
+    let name = pvc.metadata.name.as_deref()?;
     let id = |role: Role, volume| name.strip_prefix(&key.claim(volume, role, ""))?.parse().ok();
-    let places = Role::ALL.into_iter().flat_map(|role| (0..VOLUMES_MAX).map(move |volume| (role, volume)));
-    places.into_iter().find_map(|(role, volume)| Some(((role, id(role, volume)?), volume)))
+    let candidates = Role::ALL.into_iter().flat_map(|role| (0..VOLUMES_MAX).map(move |volume| (role, volume)));
+    candidates.into_iter().find_map(|(role, volume)| Some(((role, id(role, volume)?), volume)))
 }
 
 impl ObservedCluster {
-    /// The lowest id among the brokers that are ready and not stopping.
+    /// Returns the lowest id among the brokers that are ready and not terminating.
     pub(crate) fn first_ready_broker(&self) -> Option<i32> {
         let serves =
             |pod: &Pod| super::plan::roll::is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
@@ -119,17 +119,17 @@ impl ObservedCluster {
         }
     }
 
-    /// Reads the volumes from the API server. What a cluster is made with cannot be changed later, and the cache may not have
-    /// those yet that came with its resource.
+    /// Reads the PVCs directly from the API server. The settings that a cluster is created with cannot change later, and the
+    /// cache may not yet have PVCs that were created together with the KafkaCluster.
     pub(crate) async fn read_claims(&mut self, client: &Client, key: &ClusterKey) -> Result<(), kube::Error> {
         let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
         let ours = ListParams::default().labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
-        let claims = api.list(&ours).await?.items.into_iter();
-        self.claims = claims.filter_map(|claim| Some((node_of(key, &claim)?, Arc::new(claim)))).collect();
+        let pvcs = api.list(&ours).await?.items.into_iter();
+        self.claims = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, Arc::new(pvc)))).collect();
         Ok(())
     }
 
-    /// Reads what cert-manager and Gateways were asked for: not every Kubernetes has these, so there is no cache.
+    /// Reads the cert-manager Certificates and the Gateway routes. They are not cached, because their CRDs may not be installed.
     pub(crate) async fn read_requests(
         &mut self,
         client: &Client,
@@ -137,7 +137,7 @@ impl ObservedCluster {
         cluster: &KafkaCluster,
     ) -> Result<(), kube::Error> {
         let listeners = &cluster.spec.listeners;
-        // A new spec may have left something behind.
+        // After a spec change, objects of the previous spec may still exist.
         let observed_generation = cluster.status.as_ref().and_then(|status| status.observed_generation);
         let is_new = observed_generation != cluster.metadata.generation;
         let has_issuer = |listener: &Listener| {
@@ -149,11 +149,11 @@ impl ObservedCluster {
             (Kind::HTTPRoute, is_new || cluster.spec.console.as_ref().is_some_and(|it| it.route.is_some())),
         ];
         let ours = ListParams::default().labels(&format!("{CLUSTER_LABEL}={}", key.name));
-        for (kind, _) in kinds.into_iter().filter(|(_, is_asked)| *is_asked) {
+        for (kind, _) in kinds.into_iter().filter(|(_, is_needed)| *is_needed) {
             let api: Api<DynamicObject> =
                 Api::namespaced_with(client.clone(), &key.namespace, &kind.resource());
             let found = match api.list(&ours).await {
-                // The definition is missing, which applying says.
+                // The CRD is not installed. The apply step reports that error.
                 Err(kube::Error::Api(status)) if status.code == 404 => continue,
                 found => found?.items,
             };
@@ -165,12 +165,12 @@ impl ObservedCluster {
         Ok(())
     }
 
-    /// How many pods of a role there are to be, as the API server has it. While a StatefulSet is made anew, the pods that it left
-    /// to nobody say so.
+    /// Returns the replica count of a role's StatefulSet. While the StatefulSet is being recreated, the count is derived from its
+    /// orphaned pods.
     pub(crate) fn replicas(&self, role: Role) -> i32 {
         let spec = self.stateful_sets.get(&role).and_then(|set| set.spec.as_ref());
-        let left = self.pods.iter().filter(|((of, _), pod)| *of == role && pod.owner_references().is_empty());
-        let ids = left.map(|((_, id), _)| id + 1 - role.first_id());
+        let orphaned = self.pods.iter().filter(|((of, _), pod)| *of == role && pod.owner_references().is_empty());
+        let ids = orphaned.map(|((_, id), _)| id + 1 - role.first_id());
         spec.map_or_else(|| ids.max().unwrap_or(0), |spec| spec.replicas.unwrap_or(0))
     }
 
@@ -185,25 +185,26 @@ impl ObservedCluster {
         }
     }
 
-    /// The claims of a node.
+    /// Returns the PVCs of a node.
     pub(crate) fn claims_of(&self, node: Node) -> impl Iterator<Item = &Arc<PersistentVolumeClaim>> {
-        self.claims.range((node, 0)..(node, VOLUMES_MAX)).map(|(_, claim)| claim)
+        self.claims.range((node, 0)..(node, VOLUMES_MAX)).map(|(_, pvc)| pvc)
     }
 
-    /// How many pods there are to be, whatever their role.
+    /// Returns the total replica count of all roles.
     pub(crate) fn nodes(&self) -> i32 {
         Role::ALL.into_iter().map(|role| self.replicas(role)).sum()
     }
 
-    /// How many nodes of a role the volumes are of, whether they have pods or not.
+    /// Returns the node count of a role as implied by its PVCs, whether or not those nodes have pods.
     pub(crate) fn volumes(&self, role: Role) -> i32 {
-        let stays = |claim: &PersistentVolumeClaim| claim.metadata.deletion_timestamp.is_none();
-        let ids = self.claims.iter().filter(|(((of, _), _), claim)| *of == role && stays(claim));
+        let stays = |pvc: &PersistentVolumeClaim| pvc.metadata.deletion_timestamp.is_none();
+        let ids = self.claims.iter().filter(|(((of, _), _), pvc)| *of == role && stays(pvc));
         ids.map(|(((_, id), _), _)| id + 1 - role.first_id()).max().unwrap_or(0)
     }
 
-    /// Whether the disruption budgets let these pods go together. A budget that was just raised takes a moment, and tells
-    /// when it has; asking the API server too early would mean to ask it again much later. A single broker's is never raised.
+    /// Returns true if the PodDisruptionBudgets allow evicting all of `pods` together. A raised budget takes a moment to update
+    /// its status, and an eviction that is sent too early is retried only much later. The budget of a single broker is never
+    /// raised.
     pub(crate) fn lets_go(&self, key: &ClusterKey, pods: &[String]) -> bool {
         let is_single = self.pods.len() == 1;
         let of_role = |role: Role| {
@@ -214,21 +215,21 @@ impl ObservedCluster {
         Role::ALL.into_iter().all(|role| {
             let budget = self.objects.get(&(Kind::PodDisruptionBudget, key.pods(role)));
             let allowed = budget.and_then(|budget| budget["status"]["disruptionsAllowed"].as_u64());
-            let wanted = of_role(role) as u64;
-            wanted == 0 || is_single || allowed.is_some_and(|allowed| allowed >= wanted)
+            let needed = of_role(role) as u64;
+            needed == 0 || is_single || allowed.is_some_and(|allowed| allowed >= needed)
         })
     }
 
-    /// Kafka's id of the cluster: the one that its volumes have, so that a cluster which is made again takes them up;
-    /// else the one it was given before; else its own UID.
+    /// Returns the Kafka cluster id. The id on the PVCs is preferred, so that a recreated cluster adopts them. The fallbacks are
+    /// the id in the status, and then the resource's UID.
     pub(crate) fn cluster_id(&self, cluster: &KafkaCluster) -> String {
         let before = || cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
-        let noted = self.noted(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
-        noted.or_else(before).unwrap_or_else(|| kafka_uuid(&cluster.uid().unwrap_or_default()))
+        let annotated = self.noted(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
+        annotated.or_else(before).unwrap_or_else(|| kafka_uuid(&cluster.uid().unwrap_or_default()))
     }
 
-    /// The voters that a metadata quorum without data begins with: volumes that are formatted later must agree with those that
-    /// were formatted first. None once several nodes have formed it.
+    /// Returns the initial voters of a new metadata quorum. Volumes that are formatted later must get the same voters as those
+    /// formatted first. Returns an empty list once several nodes have formed the quorum.
     pub(crate) fn first_voters(&self, cluster: &ValidatedCluster, view: Option<&ClusterView>) -> Vec<i32> {
         if view.is_some_and(ClusterView::has_quorum) {
             return Vec::new();
@@ -244,25 +245,25 @@ impl ObservedCluster {
         })
     }
 
-    /// How many controllers the metadata quorum began with, by the volumes.
+    /// Returns the number of controllers that the metadata quorum started with, as recorded on the PVCs.
     fn initial_controllers(&self, cluster: &ValidatedCluster) -> i32 {
-        let wanted = i32::try_from(cluster.voters().len()).unwrap_or(1);
-        self.noted(cluster.voting_role(), initial_controllers).unwrap_or(wanted)
+        let desired = i32::try_from(cluster.voters().len()).unwrap_or(1);
+        self.noted(cluster.voting_role(), initial_controllers).unwrap_or(desired)
     }
 
-    /// The templates of claims, which cannot change while the StatefulSet lives.
+    /// Returns the PVC templates of a role. They are immutable for the lifetime of the StatefulSet.
     pub(super) fn claim_templates(&self, role: Role) -> impl Iterator<Item = &PersistentVolumeClaim> {
         let spec = self.stateful_sets.get(&role).and_then(|set| set.spec.as_ref());
         spec.and_then(|spec| spec.volume_claim_templates.as_ref()).into_iter().flatten()
     }
 
-    /// The claims of each role: as they are, or as they are to be.
+    /// Returns the PVC template of each role: the existing one, or else the one from the spec.
     pub(crate) fn templates(&self, cluster: &ValidatedCluster) -> BTreeMap<Role, ClaimTemplate> {
         let template = |role| match self.claim_templates(role).next() {
-            Some(claim) => ClaimTemplate {
-                size: size_of(claim).unwrap_or_default().to_owned(),
-                class: claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
-                initial_controllers: initial_controllers(claim.annotations()).unwrap_or(1),
+            Some(pvc) => ClaimTemplate {
+                size: size_of(pvc).unwrap_or_default().to_owned(),
+                class: pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
+                initial_controllers: initial_controllers(pvc.annotations()).unwrap_or(1),
             },
             None => ClaimTemplate {
                 size: cluster.storage_of(role).size.clone(),
@@ -276,33 +277,33 @@ impl ObservedCluster {
         cluster.roles().map(|role| (role, template(role))).collect()
     }
 
-    /// What was decided when the cluster was made, or is to be now.
+    /// Returns the layout that was chosen when the cluster was created, or chooses one for a new cluster.
     pub(crate) fn layout(&self, listeners: &[Listener]) -> Layout {
         let of_claims = |annotations: &BTreeMap<String, String>| Some(Layout::of_claims(annotations));
-        let noted = Role::ALL.into_iter().find_map(|role| self.noted(role, of_claims));
-        noted.unwrap_or_else(|| Layout::of_new(listeners))
+        let annotated = Role::ALL.into_iter().find_map(|role| self.noted(role, of_claims));
+        annotated.unwrap_or_else(|| Layout::of_new(listeners))
     }
 
-    /// What the annotations of a claim say: those of the template, else those of a volume that an earlier cluster left.
+    /// Reads a value from PVC annotations: first from the template, then from PVCs that an earlier cluster left.
     fn noted<T>(&self, role: Role, read: impl Fn(&BTreeMap<String, String>) -> Option<T>) -> Option<T> {
-        let in_template = self.claim_templates(role).find_map(|claim| read(claim.annotations()));
+        let in_template = self.claim_templates(role).find_map(|pvc| read(pvc.annotations()));
         let of_role = self.claims.iter().filter(|(((of, _), _), _)| *of == role);
-        // Volumes that live as long as their pods have no claims.
+        // Ephemeral volumes have no PVCs, so the annotations are on the StatefulSet.
         let on_set =
             || self.stateful_sets.get(&role).filter(|_| self.claims.is_empty()).map(|set| set.annotations());
         in_template
-            .or_else(|| of_role.map(|(_, claim)| claim).find_map(|claim| read(claim.annotations())))
+            .or_else(|| of_role.map(|(_, pvc)| pvc).find_map(|pvc| read(pvc.annotations())))
             .or_else(|| on_set().filter(|it| it.contains_key(CONTROLLER_PORT_ANNOTATION)).and_then(read))
     }
 }
 
-/// How many controllers the quorum of a claim's cluster began with.
+/// Returns the initial number of controllers from the annotations of a PVC.
 fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
     let number = annotations.get(INITIAL_CONTROLLERS_ANNOTATION);
     Some(number.and_then(|number| number.parse().ok()).unwrap_or(1))
 }
 
-/// A UID as Kafka writes ids.
+/// Formats a UID as a Kafka UUID.
 fn kafka_uuid(uid: &str) -> String {
     TopicId(Uuid::parse_str(uid).unwrap_or_default()).to_string()
 }
@@ -347,7 +348,7 @@ mod tests {
         assert!(!with_budget(0).lets_go(&key, &pods[..1]));
         let mut single = with_budget(0);
         single.pods.remove(&(Role::Broker, 1));
-        assert!(single.lets_go(&key, &pods[..1]), "the API server answers");
+        assert!(single.lets_go(&key, &pods[..1]), "a single broker's eviction is left to the API server");
     }
 
     #[test]
@@ -359,7 +360,7 @@ mod tests {
         let mut observed = ObservedCluster::default();
         observed.pods.insert((Role::Broker, 2), pod(serde_json::json!([])));
         assert_eq!((observed.replicas(Role::Broker), observed.nodes()), (3, 3));
-        // Those of a cluster that was deleted stop by themselves.
+        // The pods of a deleted cluster terminate by themselves, so they do not count.
         let owner =
             serde_json::json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": "u"}]);
         observed.pods.insert((Role::Broker, 2), pod(owner));
@@ -369,25 +370,25 @@ mod tests {
     #[test]
     fn volumes_without_pods_count_until_they_are_deleted() {
         let key = ClusterKey::new("ns", "demo");
-        let claim = |name: &str| {
-            let mut claim = PersistentVolumeClaim::default();
-            claim.metadata.name = Some(name.to_owned());
-            claim
+        let pvc = |name: &str| {
+            let mut pvc = PersistentVolumeClaim::default();
+            pvc.metadata.name = Some(name.to_owned());
+            pvc
         };
         let mut observed = ObservedCluster::default();
         for name in ["data-demo-broker-0", "data-demo-broker-4", "data-demo-controller-1002"] {
-            let node = node_of(&key, &claim(name)).expect(name);
-            observed.claims.insert(node, Arc::new(claim(name)));
+            let node = node_of(&key, &pvc(name)).expect(name);
+            observed.claims.insert(node, Arc::new(pvc(name)));
         }
         let second = (Role::Broker, 0);
-        assert_eq!(node_of(&key, &claim("data-1-demo-broker-0")), Some((second, 1)));
+        assert_eq!(node_of(&key, &pvc("data-1-demo-broker-0")), Some((second, 1)));
         assert_eq!(Role::ALL.map(|role| observed.volumes(role)), [5, 3]);
-        let mut going = claim("data-demo-broker-4");
-        going.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-        observed.claims.insert(((Role::Broker, 4), 0), Arc::new(going));
+        let mut terminating = pvc("data-demo-broker-4");
+        terminating.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        observed.claims.insert(((Role::Broker, 4), 0), Arc::new(terminating));
         assert_eq!(observed.volumes(Role::Broker), 1);
         for other in ["data-demo-broker-x", "data-demo-broker-broker-0", "other-demo-broker-0"] {
-            assert_eq!(node_of(&key, &claim(other)), None, "{other}");
+            assert_eq!(node_of(&key, &pvc(other)), None, "{other}");
         }
     }
 
@@ -397,9 +398,9 @@ mod tests {
         cluster.metadata.uid = Some("12345678-9abc-def0-1234-56789abcdef0".to_owned());
         let mut observed = ObservedCluster::default();
         assert_eq!(observed.cluster_id(&cluster), "EjRWeJq83vASNFZ4mrze8A");
-        let mut claim = PersistentVolumeClaim::default();
-        claim.annotations_mut().insert(CLUSTER_ID_ANNOTATION.to_owned(), "old".to_owned());
-        observed.claims.insert(((Role::Broker, 0), 0), Arc::new(claim));
+        let mut pvc = PersistentVolumeClaim::default();
+        pvc.annotations_mut().insert(CLUSTER_ID_ANNOTATION.to_owned(), "old".to_owned());
+        observed.claims.insert(((Role::Broker, 0), 0), Arc::new(pvc));
         assert_eq!(observed.cluster_id(&cluster), "old");
     }
 }

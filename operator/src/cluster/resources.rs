@@ -1,4 +1,4 @@
-//! `ValidatedCluster` -> the objects that it consists of. Pure: no client, no clock.
+//! Builds the Kubernetes objects of a `ValidatedCluster`. This module uses no client or clock.
 
 pub(crate) mod config;
 mod console;
@@ -22,14 +22,14 @@ use super::validate::ValidatedCluster;
 use crate::crd::{GROUP, ListenerStatus};
 use crate::names::{ClusterKey, Role};
 
-/// On every applied object: a hash of what was applied, so that fields which left the plan are noticed.
+/// Annotation on every applied object with a hash of its manifest, so that removing a field counts as a change.
 const APPLIED_ANNOTATION: &str = "kafka.milena.dev/applied";
 
-/// Brokers that clients outside begin with: one of them answers.
+/// Number of brokers in the bootstrap servers of an external listener, so that at least one responds.
 const BOOTSTRAP_BROKERS: usize = 3;
-/// The owner of every object.
+/// The kind that owns every object.
 pub(crate) const CLUSTER_KIND: &str = "KafkaCluster";
-/// The container of a pod that is ours; others may be added to it.
+/// Name of the broker container. Users may add other containers to the pod.
 pub(crate) const CONTAINER: &str = "broker";
 
 /// The kinds of objects that a cluster consists of, in the order in which they are applied.
@@ -41,13 +41,13 @@ pub(crate) enum Kind {
     NetworkPolicy,
     PodDisruptionBudget,
     StatefulSet,
-    /// Written by [`super::certificates`] alone.
+    /// Written only by [`super::certificates`].
     Secret,
-    /// Of cert-manager.
+    /// A cert-manager resource.
     Certificate,
-    /// Of the Gateway API.
+    /// A Gateway API resource.
     TLSRoute,
-    /// Of the Gateway API.
+    /// A Gateway API resource.
     HTTPRoute,
 }
 
@@ -74,7 +74,7 @@ impl Kind {
     }
 }
 
-/// One object as it shall be: the fields that are ours, no others.
+/// The desired state of one object. It contains only the fields that the operator manages.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Manifest {
     pub(crate) kind: Kind,
@@ -82,36 +82,36 @@ pub(crate) struct Manifest {
     pub(crate) body: Value,
 }
 
-/// What `build` needs to know beyond the cluster's spec.
+/// The inputs of `build` that do not come from the spec.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Surroundings<'a> {
-    /// Kafka's id of the cluster.
+    /// The Kafka cluster id.
     pub(crate) cluster_id: &'a str,
-    /// The voters that a metadata quorum without data begins with.
+    /// The initial voters of a new metadata quorum.
     pub(crate) first_voters: &'a [i32],
-    /// The claims of each role.
+    /// The PVC template of each role.
     pub(crate) templates: &'a BTreeMap<Role, ClaimTemplate>,
-    /// Where clients outside reach the brokers.
+    /// The external addresses of the brokers.
     pub(crate) addresses: &'a Addresses,
     /// How many healthy pods of each role may be stopped now.
     pub(crate) budget: Budget,
-    /// The broker to which the Service of the console leads.
+    /// The broker that the console's Service routes to.
     pub(crate) console_broker: i32,
-    /// Where the operator's pods are, for the NetworkPolicy.
+    /// The operator's namespace, for the NetworkPolicy.
     pub(crate) operator_namespace: &'a str,
 }
 
-/// What the template of a role's claims says. It cannot change while the StatefulSet lives, whatever becomes of the spec.
+/// The values in a role's PVC template. They are immutable for the lifetime of the StatefulSet, even if the spec changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClaimTemplate {
     pub(crate) size: String,
-    /// The storage class; none for the default one.
+    /// The storage class, or `None` for the default class.
     pub(crate) class: Option<String>,
-    /// How many controllers the metadata quorum began with, or shall have where these nodes joined it later.
+    /// The number of controllers that the metadata quorum started with, or its target size if these nodes joined later.
     pub(crate) initial_controllers: i32,
 }
 
-/// How many healthy pods may be unavailable at once, by what the cluster says.
+/// How many healthy pods may be unavailable at once, given the current state of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Budget {
     pub(crate) brokers: usize,
@@ -127,31 +127,31 @@ impl Budget {
     }
 }
 
-/// Every object of the cluster, in the order in which they are applied.
-pub(crate) fn build(cluster: &ValidatedCluster, around: Surroundings<'_>) -> Vec<Manifest> {
+/// Builds all objects of the cluster, in the order in which they are applied.
+pub(crate) fn build(cluster: &ValidatedCluster, context: Surroundings<'_>) -> Vec<Manifest> {
     let key = &cluster.key;
     let account = json!({"automountServiceAccountToken": false});
     let mut parts = vec![(Kind::ServiceAccount, Role::Broker, key.brokers(), account)];
     let mut pods = Vec::new();
     for role in Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0) {
         parts.push((Kind::Service, role, key.headless_service(role), services::headless(cluster, role)));
-        let policy = policies::network(cluster, role, around.operator_namespace);
-        let budget = policies::disruption_budget(key, role, around.budget.of(role));
+        let policy = policies::network(cluster, role, context.operator_namespace);
+        let budget = policies::disruption_budget(key, role, context.budget.of(role));
         pods.push((Kind::NetworkPolicy, role, key.pods(role), policy));
         pods.push((Kind::PodDisruptionBudget, role, key.pods(role), budget));
     }
     for role in cluster.roles() {
         let properties = config::server_properties(cluster, role);
-        let file = properties.clone() + &config::of_start(cluster, around.first_voters);
+        let file = properties.clone() + &config::of_start(cluster, context.first_voters);
         let mut data = json!({config::FILE: file});
-        if role == Role::Broker && !around.addresses.is_empty() {
-            data[config::ADDRESSES] = json!(around.addresses.file());
+        if role == Role::Broker && !context.addresses.is_empty() {
+            data[config::ADDRESSES] = json!(context.addresses.file());
         }
         if let Some(file) = security::client(cluster).filter(|_| role == Role::Broker) {
             data[security::CLIENT] = json!(file);
         }
         parts.push((Kind::ConfigMap, role, key.pods(role), json!({"data": data})));
-        let set = stateful_set::stateful_set(cluster, role, around, &hash_of(&properties));
+        let set = stateful_set::stateful_set(cluster, role, context, &hash_of(&properties));
         pods.push((Kind::StatefulSet, role, key.pods(role), set));
     }
     parts.push((Kind::Service, Role::Broker, key.bootstrap_service(), services::bootstrap(cluster)));
@@ -168,7 +168,7 @@ pub(crate) fn build(cluster: &ValidatedCluster, around: Surroundings<'_>) -> Vec
             parts.extend(route.map(|route| (Kind::TLSRoute, Role::Broker, name, route)));
         }
     }
-    for (name, body) in security::requests(cluster, around.addresses) {
+    for (name, body) in security::requests(cluster, context.addresses) {
         parts.push((Kind::Certificate, Role::Broker, name, body));
     }
     if !cluster.layout.is_first {
@@ -178,25 +178,25 @@ pub(crate) fn build(cluster: &ValidatedCluster, around: Surroundings<'_>) -> Vec
         }
     }
     parts.extend(pods);
-    // Last, so that a Kubernetes without the Gateway API still gets its brokers.
-    for (kind, body) in console::objects(cluster, around.console_broker) {
+    // Applied last, so that the brokers are still created if the Gateway API is not installed.
+    for (kind, body) in console::objects(cluster, context.console_broker) {
         parts.push((kind, Role::Broker, key.console(), body));
     }
     let owner = (key, cluster.uid.as_str());
     parts.into_iter().map(|(kind, role, name, body)| manifest(owner, kind, (role, name), body)).collect()
 }
 
-/// The disruption budget of the pods of a role, in which the spec has no say.
+/// Builds the PodDisruptionBudget of a role. It does not depend on the spec.
 pub(crate) fn disruption_budget(owner: (&ClusterKey, &str), role: Role, budget: Budget) -> Manifest {
     let body = policies::disruption_budget(owner.0, role, budget.of(role));
     manifest(owner, Kind::PodDisruptionBudget, (role, owner.0.pods(role)), body)
 }
 
-/// Where the clients of each listener begin.
-pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, outside: &Addresses) -> Vec<ListenerStatus> {
+/// Returns the bootstrap servers of each listener, for the status.
+pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, external: &Addresses) -> Vec<ListenerStatus> {
     let host = cluster.key.service_host(&cluster.key.bootstrap_service());
     let address = |listener: &crate::crd::Listener| {
-        let addresses = outside.of_listener(&listener.name);
+        let addresses = external.of_listener(&listener.name);
         let first: Vec<_> = addresses.iter().take(BOOTSTRAP_BROKERS).map(String::as_str).collect();
         let bootstrap_servers =
             if listener.is_outer() { first.join(",") } else { format!("{host}:{}", listener.port) };
@@ -205,7 +205,7 @@ pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, outside: &Addresses)
     cluster.listeners.iter().map(address).collect()
 }
 
-/// Adds what all objects have: type, name, labels, owner (a cluster and its UID), the hash of the whole.
+/// Adds the fields that all objects have: type, name, labels, owner (a cluster and its UID), and the hash of the manifest.
 fn manifest(
     (key, uid): (&ClusterKey, &str),
     kind: Kind,
@@ -225,7 +225,7 @@ fn manifest(
     Manifest { kind, name, body }
 }
 
-/// Name, labels and owner of an object.
+/// Builds the name, labels and owner reference of an object.
 pub(crate) fn metadata((key, uid): (&ClusterKey, &str), role: Role, name: &str) -> Value {
     json!({
         "name": name,
@@ -242,8 +242,8 @@ pub(crate) fn metadata((key, uid): (&ClusterKey, &str), role: Role, name: &str) 
     })
 }
 
-/// A short name of a text (FNV-1a), the same in every version of the operator: a new one would restart every broker.
-/// Not a defence: a collision would only miss one update.
+/// Returns the FNV-1a hash of `text`. The algorithm must never change, because new hashes would restart every broker. It is not
+/// cryptographic: a collision would only cause one missed update.
 pub(crate) fn hash_of(text: &str) -> String {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))

@@ -1,4 +1,4 @@
-//! What is said about a cluster: observed objects -> status. Pure.
+//! Computes the status of a cluster from its observed state. This module does no I/O.
 
 pub(crate) mod scale_down;
 
@@ -20,7 +20,7 @@ use crate::conditions::{self, Outlook};
 use crate::names::{Role, ZONE_LABEL};
 use crate::replicas::MOVING_MAX;
 
-/// Reasons for which a container waits that do not pass by themselves soon.
+/// Container waiting reasons that usually do not resolve by themselves.
 const TROUBLES: [&str; 6] = [
     "CrashLoopBackOff",
     "CreateContainerConfigError",
@@ -30,7 +30,7 @@ const TROUBLES: [&str; 6] = [
     "InvalidImageName",
 ];
 
-/// Brokers that exist and brokers that are ready.
+/// The numbers of existing and ready brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct BrokerCount {
     pub(crate) existing: i32,
@@ -46,43 +46,43 @@ pub(crate) fn count(observed: &ObservedCluster) -> BrokerCount {
     }
 }
 
-/// What a pass saw and did beyond the objects.
+/// The results of a reconcile that the status depends on, besides the observed objects.
 #[derive(Debug, Clone)]
 pub(super) struct Seen<'a> {
     pub(crate) roll: &'a Roll,
-    /// Absent where nobody could be asked.
+    /// `None` if the Kafka cluster was not queried.
     pub(crate) view: Option<&'a Result<ClusterView, ClientError>>,
     pub(crate) growth: Option<&'a Growth>,
-    /// What the cluster has against a step of its growth.
+    /// The error of a failed scaling step.
     pub(crate) failure: Option<String>,
-    /// Why Kubernetes does not create a pod.
+    /// The reason why Kubernetes does not create a pod.
     pub(crate) forbidden: Option<String>,
-    /// The change of volumes to another storage class.
+    /// The migration of volumes to another storage class.
     pub(super) refill: Refill,
-    /// What the operator waits for before it goes on.
+    /// The message about a plan that is waiting for approval.
     pub(crate) awaited: Option<&'a str>,
-    /// Services that clients outside cannot reach yet.
+    /// External Services that have no address yet.
     pub(crate) without_address: Vec<String>,
     pub(super) certified: &'a Certified,
-    /// Why a volume does not grow to the size that the spec asks for.
+    /// The reason why a volume cannot be expanded to the size in the spec.
     pub(crate) too_small: Option<String>,
 }
 
-pub(super) fn assess(cluster: &ValidatedCluster, observed: &ObservedCluster, seen: &Seen<'_>) -> Outlook {
-    let outlook = assess_brokers(cluster, observed, seen);
-    if let (Outlook::Ready { .. } | Outlook::Progressing { .. }, Some(awaited)) = (&outlook, seen.awaited) {
+pub(super) fn assess(cluster: &ValidatedCluster, observed: &ObservedCluster, inputs: &Seen<'_>) -> Outlook {
+    let health = assess_brokers(cluster, observed, inputs);
+    if let (Outlook::Ready { .. } | Outlook::Progressing { .. }, Some(awaited)) = (&health, inputs.awaited) {
         return Outlook::progressing("ApprovalPending", awaited);
     }
-    // What is to be said in the end, if nothing else is.
-    let (message, ready) = match outlook {
-        Outlook::Ready { ref message } | Outlook::ReadyBut { ref message, .. } => (message.clone(), outlook),
-        outlook => return outlook,
+    // If none of the checks below applies, this ready state is returned.
+    let (message, ready) = match health {
+        Outlook::Ready { ref message } | Outlook::ReadyBut { ref message, .. } => (message.clone(), health),
+        health => return health,
     };
-    if let Some(service) = seen.without_address.first() {
-        let message = format!("Kubernetes has yet to give the Service {service} an address");
+    if let Some(service) = inputs.without_address.first() {
+        let message = format!("Kubernetes has not assigned an address to the Service {service} yet");
         return Outlook::progressing("AddressesPending", message);
     }
-    match (&seen.refill, &seen.too_small) {
+    match (&inputs.refill, &inputs.too_small) {
         (Refill::Next { message, .. } | Refill::Waiting(message), _) => {
             Outlook::progressing("ReplacingVolumes", message.clone())
         }
@@ -96,22 +96,22 @@ pub(super) fn assess(cluster: &ValidatedCluster, observed: &ObservedCluster, see
     }
 }
 
-fn assess_brokers(cluster: &ValidatedCluster, observed: &ObservedCluster, seen: &Seen<'_>) -> Outlook {
-    if let Some(failure) = &seen.certified.failure {
+fn assess_brokers(cluster: &ValidatedCluster, observed: &ObservedCluster, inputs: &Seen<'_>) -> Outlook {
+    if let Some(failure) = &inputs.certified.failure {
         return Outlook::failing(failure.reason(), failure.to_string());
     }
-    if let Some(missing) = &seen.certified.missing {
+    if let Some(missing) = &inputs.certified.missing {
         return Outlook::progressing("CertificatesPending", missing.clone());
     }
     if let Some((reason, message)) = observed.pods.values().find_map(|pod| trouble(pod)) {
         return Outlook::failing(reason, message);
     }
-    if let Some(message) = &seen.forbidden {
+    if let Some(message) = &inputs.forbidden {
         return Outlook::failing("PodsNotCreated", message.clone());
     }
     let count = count(observed);
     let brokers = format!("{} of {} brokers ready", count.ready, cluster.brokers);
-    match seen.roll {
+    match inputs.roll {
         Roll::Stop { pods } => {
             let restart = if pods.len() == 1 { "restarts" } else { "restart" };
             let message = format!("{} {restart} for the changed spec", pods.join(", "));
@@ -119,15 +119,15 @@ fn assess_brokers(cluster: &ValidatedCluster, observed: &ObservedCluster, seen: 
         }
         Roll::Waiting { reason, message } => Outlook::progressing(reason, message.clone()),
         Roll::Settled if count.ready < cluster.brokers => Outlook::progressing("BrokersStarting", brokers),
-        Roll::Settled => match &seen.view {
+        Roll::Settled => match &inputs.view {
             None => Outlook::Ready { message: brokers },
             Some(Err(error)) => Outlook::failing("ClusterUnreachable", error.to_string()),
-            Some(Ok(view)) => in_kafka(cluster, view, seen).unwrap_or_else(|| ready(brokers, observed, view)),
+            Some(Ok(view)) => in_kafka(cluster, view, inputs).unwrap_or_else(|| ready(brokers, observed, view)),
         },
     }
 }
 
-/// Ready, and not without naming brokers that do not say in which zone they are.
+/// Returns the ready state, with a warning about brokers that have no rack although their pod has a zone label.
 fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Outlook {
     let has_rack = |id: i32| view.brokers.get(&NodeId(id)).is_none_or(|broker| broker.rack.is_some());
     let in_zone = observed.pods.iter().filter(|(_, pod)| pod.labels().contains_key(ZONE_LABEL));
@@ -144,47 +144,47 @@ fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Out
     Outlook::ReadyBut { message, reason: "RacksMissing", concern }
 }
 
-/// What the cluster itself has yet to do, all pods being ready.
-fn in_kafka(cluster: &ValidatedCluster, view: &ClusterView, seen: &Seen<'_>) -> Option<Outlook> {
+/// Returns the work that is still pending inside Kafka once all pods are ready, if any.
+fn in_kafka(cluster: &ValidatedCluster, view: &ClusterView, inputs: &Seen<'_>) -> Option<Outlook> {
     let absent = view.absent(cluster.ids(Role::Broker));
     if !absent.is_empty() {
         let ids: Vec<_> = absent.iter().map(i32::to_string).collect();
-        return Some(Outlook::progressing("BrokersJoining", format!("waits for brokers {}", ids.join(", "))));
+        return Some(Outlook::progressing("BrokersJoining", format!("waiting for brokers {}", ids.join(", "))));
     }
-    if let Some(failure) = &seen.failure {
+    if let Some(failure) = &inputs.failure {
         return Some(Outlook::failing("GrowthFailed", failure.clone()));
     }
-    if let Some(message) = seen.growth.and_then(|growth| growth.refusal.clone()) {
+    if let Some(message) = inputs.growth.and_then(|scaling| scaling.refusal.clone()) {
         return Some(Outlook::refused("ShrinkingRefused", message));
     }
-    if let Some((reason, message)) = seen.growth.and_then(|growth| growth.progress.clone()) {
+    if let Some((reason, message)) = inputs.growth.and_then(|scaling| scaling.progress.clone()) {
         return Some(Outlook::progressing(reason, message));
     }
     view.unsettled().map(|message| Outlook::progressing("CatchingUp", message))
 }
 
-/// The fourth condition of a cluster of several brokers: whether they have about as many replicas.
+/// An additional condition for clusters with several brokers. It is true if the replicas are spread evenly.
 pub(crate) const BALANCED: &str = "Balanced";
 
 pub(crate) fn balanced(
-    growth: &Growth,
+    scaling: &Growth,
     before: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
 ) -> Condition {
-    let (is_even, reason, message) = match &growth.balance {
+    let (is_even, reason, message) = match &scaling.balance {
         Balance::Even => (true, "Even", String::new()),
         Balance::Moving(left) => {
-            (false, "Moving", format!("{} partitions are moving or will", at_least(*left)))
+            (false, "Moving", format!("{} partitions are moving or planned to move", at_least(*left)))
         }
         Balance::Offered(count) => (false, "RebalanceOffered", offered(*count)),
     };
     conditions::one(before, BALANCED, is_even, (reason, &message), (generation, now))
 }
 
-/// What people are told once, when there is something to offer.
-pub(crate) fn offer(growth: &Growth) -> Option<String> {
-    match growth.balance {
+/// Returns the message that is reported once when a rebalance is possible.
+pub(crate) fn offer(scaling: &Growth) -> Option<String> {
+    match scaling.balance {
         Balance::Offered(count) => Some(offered(count)),
         Balance::Even | Balance::Moving(_) => None,
     }
@@ -197,12 +197,12 @@ fn offered(count: usize) -> String {
     )
 }
 
-/// No more partitions are planned for than may move at a time.
+/// Formats a partition count. At `MOVING_MAX` the count is a lower bound, because no more moves are planned at a time.
 fn at_least(count: usize) -> String {
     if count < MOVING_MAX { count.to_string() } else { format!("at least {count}") }
 }
 
-/// Why a pod does not get ready, in Kubernetes' own words.
+/// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
 fn trouble(pod: &Pod) -> Option<(String, String)> {
     if is_ready(pod) {
         return None;
@@ -275,10 +275,10 @@ mod tests {
 
     #[test]
     fn a_cluster_is_ready_when_all_brokers_are() {
-        let outlook = assess(&cluster(), &observed(1, json!({})), &settled());
-        assert_eq!(outlook, Outlook::Ready { message: "1 of 1 brokers ready".to_owned() });
-        let outlook = assess(&cluster(), &observed(0, json!({})), &settled());
-        assert_eq!(outlook, Outlook::progressing("BrokersStarting", "0 of 1 brokers ready"));
+        let health = assess(&cluster(), &observed(1, json!({})), &settled());
+        assert_eq!(health, Outlook::Ready { message: "1 of 1 brokers ready".to_owned() });
+        let health = assess(&cluster(), &observed(0, json!({})), &settled());
+        assert_eq!(health, Outlook::progressing("BrokersStarting", "0 of 1 brokers ready"));
     }
 
     #[test]
@@ -290,14 +290,14 @@ mod tests {
         let pod = |labels| observed(1, json!({"metadata": {"name": "c-broker-0", "labels": labels}}));
         let in_zone = pod(json!({ZONE_LABEL: "a"}));
         let Outlook::ReadyBut { reason, concern, .. } = ready(String::new(), &in_zone, &view(None)) else {
-            panic!("a concern")
+            panic!("expected ReadyBut")
         };
         assert_eq!((reason, concern.starts_with("brokers 0 started")), ("RacksMissing", true), "{concern}");
-        for outlook in [
+        for health in [
             ready(String::new(), &in_zone, &view(Some("a"))),
             ready(String::new(), &pod(json!({})), &view(None)),
         ] {
-            assert_eq!(outlook, Outlook::Ready { message: String::new() });
+            assert_eq!(health, Outlook::Ready { message: String::new() });
         }
     }
 
@@ -305,10 +305,10 @@ mod tests {
     fn volumes_that_have_yet_to_be_replaced_come_before_missing_racks() {
         let broker = BrokerView { rack: None, fenced: false };
         let brokers = [(NodeId(0), broker)].into();
-        let answer = Ok(ClusterView { brokers, leader: Some(NodeId(0)), ..ClusterView::default() });
+        let view = Ok(ClusterView { brokers, leader: Some(NodeId(0)), ..ClusterView::default() });
         let observed = observed(1, json!({"metadata": {"name": "c-broker-0", "labels": {ZONE_LABEL: "a"}}}));
         let assessed =
-            |refill| assess(&cluster(), &observed, &Seen { view: Some(&answer), refill, ..settled() });
+            |migration| assess(&cluster(), &observed, &Seen { view: Some(&view), refill: migration, ..settled() });
         assert!(matches!(assessed(Refill::Done), Outlook::ReadyBut { reason: "RacksMissing", .. }));
         let waiting = assessed(Refill::Waiting("nodes 0 have yet to get volumes".to_owned()));
         assert_eq!(waiting, Outlook::progressing("ReplacingVolumes", "nodes 0 have yet to get volumes"));
@@ -336,15 +336,15 @@ mod tests {
             "metadata": {"name": "c-broker-0"},
             "status": {"containerStatuses": [{"name": "broker", "state": {"waiting": waiting}, "image": "", "imageID": "", "ready": false, "restartCount": 0}]},
         });
-        let outlook = assess(&cluster(), &observed(0, pod), &settled());
-        assert_eq!(outlook, Outlook::failing("ErrImagePull", "c-broker-0: no such image"));
+        let health = assess(&cluster(), &observed(0, pod), &settled());
+        assert_eq!(health, Outlook::failing("ErrImagePull", "c-broker-0: no such image"));
     }
 
     #[test]
     fn a_pod_without_a_node_says_why() {
         let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/1 nodes"});
         let pod = json!({"metadata": {"name": "c-broker-0"}, "status": {"conditions": [condition]}});
-        let outlook = assess(&cluster(), &observed(0, pod), &settled());
-        assert_eq!(outlook, Outlook::failing("Unschedulable", "c-broker-0: 0/1 nodes"));
+        let health = assess(&cluster(), &observed(0, pod), &settled());
+        assert_eq!(health, Outlook::failing("Unschedulable", "c-broker-0: 0/1 nodes"));
     }
 }

@@ -1,4 +1,5 @@
-//! Spec -> `ValidatedCluster`, or the reason why not. Pure: what the API server's own rules let through ends here.
+//! Validates a spec and converts it to a `ValidatedCluster`. It rejects errors that the CRD's validation rules do not catch. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,27 +22,27 @@ mod console;
 pub(crate) mod layout;
 mod security;
 
-/// Brokers at most: node ids beyond are the controllers'.
+/// Maximum number of brokers. Higher node ids are reserved for controllers.
 const BROKERS_MAX: i32 = FIRST_CONTROLLER_ID;
 const CONTROLLERS_MAX: i32 = 9;
-/// Volumes of a node.
+/// Maximum number of volumes per node.
 pub(crate) const VOLUMES_MAX: i32 = 16;
-/// Brokers that form the metadata quorum, where there are that many and no controllers are dedicated.
+/// Number of brokers that form the metadata quorum if there are no dedicated controllers and enough brokers.
 pub(crate) const COMBINED_CONTROLLERS: i32 = 3;
-/// Keys whose value is a number of replicas.
+/// Config keys whose value is a replication factor.
 const REPLICATION_KEYS: [&str; 4] = [
     "default.replication.factor",
     "offsets.topic.replication.factor",
     "share.coordinator.state.topic.replication.factor",
     "transaction.state.log.replication.factor",
 ];
-/// The listener of a cluster that names none.
+/// The listener that is used if the spec lists none.
 const DEFAULT_LISTENER: (&str, i32) = ("plain", 9092);
 const RESERVED_LISTENERS: [&str; 3] = ["controller", "replication", "http"];
 const SERVICE_NAME_MAX: usize = 63;
-/// The last part of the names of Services that lead to controllers.
+/// The name suffix of the controllers' Services.
 const QUORUM: &str = "quorum";
-/// Broker keys that the operator writes itself, because they describe the cluster that it builds.
+/// Broker config keys that the operator sets, because they must match the generated objects.
 const OWNED_KEYS: [&str; 17] = [
     "advertised.listeners",
     "broker.id",
@@ -62,45 +63,45 @@ const OWNED_KEYS: [&str; 17] = [
     "security.inter.broker.protocol",
 ];
 const OWNED_PREFIX: &str = "controller.quorum.";
-/// Beginnings of the variables that describe the cluster or set broker keys.
+/// Prefixes of the reserved environment variables, which identify the cluster or set broker config keys.
 const OWNED_VARIABLES: [&str; 4] = ["CLUSTER_ID", "KAFKA_", "MILENA_", "POD_IP"];
 
-/// Which nodes have the role of a controller: they can vote in the metadata quorum.
+/// The nodes that have the controller role, so that they can be voters in the metadata quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ControllerNodes {
-    /// The brokers have it beside their own.
+    /// True if the brokers also have the controller role.
     pub(crate) combined: bool,
-    /// Controllers in pods of their own.
+    /// Number of dedicated controller pods.
     pub(crate) dedicated: i32,
 }
 
-/// Everything that `build` needs, checked once; no step after this one sees the raw spec.
+/// A validated spec with everything that `build` needs. Later stages never read the raw spec.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ValidatedCluster {
     pub(crate) key: ClusterKey,
     pub(crate) uid: String,
     pub(crate) layout: Layout,
     pub(crate) brokers: i32,
-    /// How many there are to be in the end: configuration and placement go by it, so that they change once.
+    /// The final number of brokers. Configuration and scheduling are based on it, so that they change only once.
     pub(crate) sized_for: i32,
-    /// Dedicated ones; without, the first brokers are the controllers.
+    /// The dedicated controllers. If `None`, the first brokers are the controllers.
     pub(crate) controllers: Option<Controllers>,
     pub(crate) controller_nodes: ControllerNodes,
-    /// Whether replicas may be moved to even out the brokers.
+    /// Whether replicas may be moved to balance the brokers.
     pub(crate) rebalance: bool,
-    /// Bytes a second that each broker may spend on replicas that move.
+    /// Limit on each broker's reassignment traffic, in bytes per second.
     pub(crate) move_rate: Option<i64>,
     pub(crate) image: String,
     pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
     pub(crate) storage: Storage,
-    /// At least one.
+    /// Never empty.
     pub(crate) listeners: Vec<Listener>,
-    /// What the nodes speak with each other, or shall in the end.
+    /// The current or target TLS stage of the traffic between nodes.
     pub(crate) encryption: Encryption,
-    /// Users that may do everything; absent where everybody may.
+    /// The super users. `None` if authorization is off.
     pub(crate) super_users: Option<Vec<String>>,
     pub(crate) authority: ClusterCa,
-    /// It names its listener.
+    /// The console settings, with the listener name filled in.
     pub(crate) console: Option<Console>,
     pub(crate) network_policy: NetworkAccess,
     pub(crate) config: BTreeMap<String, String>,
@@ -111,7 +112,7 @@ pub(crate) struct ValidatedCluster {
 }
 
 impl ValidatedCluster {
-    /// The roles whose pods the spec describes.
+    /// Returns the roles that have pods in the spec.
     pub(crate) fn roles(&self) -> impl Iterator<Item = Role> + use<'_> {
         Role::ALL.into_iter().filter(|role| *role == Role::Broker || self.controllers.is_some())
     }
@@ -128,13 +129,13 @@ impl ValidatedCluster {
         role == Role::Controller || self.controller_nodes.combined
     }
 
-    /// Whether the nodes of a role have certificates of the cluster.
+    /// Returns true if the nodes of a role have certificates from the cluster CA.
     pub(crate) fn has_certificates(&self, role: Role) -> bool {
         let serves_tls = || self.listeners.iter().any(|listener| listener.tls);
         self.encryption.has_certificates() || role == Role::Broker && serves_tls()
     }
 
-    /// The volume of each node of a role.
+    /// Returns the storage settings of a role.
     pub(crate) fn storage_of(&self, role: Role) -> &Storage {
         match (role, &self.controllers) {
             (Role::Controller, Some(controllers)) => &controllers.storage,
@@ -142,23 +143,23 @@ impl ValidatedCluster {
         }
     }
 
-    /// The node ids of a role.
+    /// Returns the node ids of a role.
     pub(crate) fn ids(&self, role: Role) -> Range<i32> {
         role.first_id()..role.first_id() + self.replicas(role)
     }
 
-    /// Whether the cluster is a single node, which has nobody to be asked about.
+    /// Returns true if the cluster has a single node, which needs no safety checks before a restart.
     pub(crate) fn is_single(&self) -> bool {
         self.brokers == 1 && self.controllers.is_none()
     }
 
-    /// The role of the nodes that shall form the metadata quorum.
+    /// Returns the role whose nodes should form the metadata quorum.
     pub(crate) fn voting_role(&self) -> Role {
         if self.controllers.is_some() { Role::Controller } else { Role::Broker }
     }
 
-    /// Where the controller listener of a node is reached. The metadata quorum records it, so it must outlive the pod: cluster
-    /// DNS caches names for half a minute, and voters that all came back at new addresses would not find each other.
+    /// Returns the host of a node's controller listener. The metadata quorum stores it, so its address must outlive the pod.
+    /// Cluster DNS caches names for 30 seconds, and voters that all restart with new addresses would not find each other.
     pub(crate) fn controller_host(&self, role: Role, id: impl fmt::Display) -> String {
         match self.layout.is_first {
             true => self.key.pod_host(role, id),
@@ -166,7 +167,8 @@ impl ValidatedCluster {
         }
     }
 
-    /// The nodes that shall form the metadata quorum. Two brokers have a quorum of one: two would survive no failure either.
+    /// Returns the ids of the desired voters. Two brokers get a single voter, because two voters would not tolerate a failure
+    /// either.
     pub(crate) fn voters(&self) -> Range<i32> {
         match self.controllers {
             Some(_) => self.ids(Role::Controller),
@@ -174,7 +176,7 @@ impl ValidatedCluster {
         }
     }
 
-    /// The nodes that vote or may have to.
+    /// Returns the nodes that are voters or may become voters.
     pub(crate) fn quorum_nodes(&self) -> impl Iterator<Item = (Role, i32)> + use<> {
         let brokers = if self.controller_nodes.combined { voting_brokers(self.brokers) } else { 0 };
         let dedicated = self.ids(Role::Controller).map(|id| (Role::Controller, id));
@@ -182,27 +184,27 @@ impl ValidatedCluster {
     }
 }
 
-/// How many brokers form the metadata quorum where no controllers are dedicated.
+/// Returns the number of brokers that form the metadata quorum if there are no dedicated controllers.
 fn voting_brokers(brokers: i32) -> i32 {
     if brokers < COMBINED_CONTROLLERS { 1 } else { COMBINED_CONTROLLERS }
 }
 
-/// Why a cluster is not built. The variant's name is the reason in conditions, Events and metrics.
+/// The reason why a spec is rejected. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Refusal {
     #[error("brokers: {brokers} is not between 1 and {BROKERS_MAX}")]
     InvalidBrokers { brokers: i32 },
-    #[error("controllers: {0} is not an odd number of 1 to {CONTROLLERS_MAX}")]
+    #[error("controllers: {0} is not an odd number between 1 and {CONTROLLERS_MAX}")]
     InvalidControllers(i32),
     #[error(
-        "an earlier cluster of this name left the volumes of {has} {}s, the spec asks for {wants}: ask for {has} or, if the \
-         data is not wanted, delete all claims with the label {CLUSTER_LABEL}={cluster}",
+        "an earlier cluster with this name left the volumes of {has} {}s, but the spec has {wants}: use {has} or, if the \
+         data is not needed, delete all PVCs with the label {CLUSTER_LABEL}={cluster}",
         role.as_str()
     )]
     EarlierVolumes { cluster: String, role: Role, has: i32, wants: i32 },
-    #[error("config: {key}: {wants} replicas need as many brokers, the cluster has {brokers}")]
+    #[error("config: {key}: {wants} replicas need as many brokers, but the cluster has {brokers}")]
     NotEnoughBrokers { key: String, wants: i32, brokers: i32 },
-    #[error("config: {} {} the operator's own", .keys.join(", "), if .keys.len() == 1 { "is" } else { "are" })]
+    #[error("config: {} {} set by the operator", .keys.join(", "), if .keys.len() == 1 { "is" } else { "are" })]
     OperatorOwnedKey { keys: Vec<String> },
     #[error("config: {0}")]
     InvalidConfig(String),
@@ -214,7 +216,7 @@ pub(crate) enum Refusal {
     InvalidConsole(String),
     #[error("topicNames: {0}")]
     InvalidTopicNames(String),
-    #[error("podTemplate: env: {0} is the operator's own; spec.config sets the keys of Kafka")]
+    #[error("podTemplate: env: {0} is reserved for the operator; use spec.config to set Kafka keys")]
     OperatorOwnedVariable(String),
     #[error("moveRate: {0:?} is not a positive quantity")]
     InvalidMoveRate(String),
@@ -245,7 +247,7 @@ impl Refusal {
     }
 }
 
-/// Checks `cluster`; `default_image` stands in where it names none.
+/// Validates `cluster`. `default_image` is used if the spec has no image.
 pub(crate) fn validate(
     cluster: &KafkaCluster,
     default_image: &str,
@@ -302,10 +304,10 @@ pub(crate) fn validate(
     })
 }
 
-/// Stands before the volumes that an earlier cluster left, `left` of each role: the new one is that cluster again, with
-/// its metadata and without what lies on volumes that no node takes up.
+/// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. `left` returns their node count per role.
+/// The new cluster inherits the old metadata, so it would miss the data on any PVC that no node adopts.
 pub(crate) fn may_take_up(cluster: &ValidatedCluster, left: impl Fn(Role) -> i32) -> Result<(), Refusal> {
-    // The metadata is on the brokers' volumes then: new controllers would begin without it, under the same cluster id.
+    // In this case the metadata is on the brokers' volumes. New controllers would start without it, under the same cluster id.
     let is_without_quorum = left(cluster.voting_role()) == 0 && left(Role::Broker) > 0;
     for role in Role::ALL {
         let (has, wants) = (left(role), cluster.replicas(role));
@@ -318,7 +320,7 @@ pub(crate) fn may_take_up(cluster: &ValidatedCluster, left: impl Fn(Role) -> i32
 
 fn move_rate(text: &str) -> Result<i64, Refusal> {
     let bytes = quantity::bytes(text).filter(|bytes| (1.0..=1e18).contains(bytes));
-    // A fraction of a byte is none.
+    // Fractions of a byte are rounded down.
     bytes.map(|bytes| bytes as i64).ok_or_else(|| Refusal::InvalidMoveRate(text.to_owned()))
 }
 
@@ -333,23 +335,23 @@ fn check_storage(storage: &Storage) -> Result<(), Refusal> {
 }
 
 fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, Refusal> {
-    let refuse = |text: String| Err(Refusal::InvalidListener(text));
+    let reject = |text: String| Err(Refusal::InvalidListener(text));
     for (index, listener) in listeners.iter().enumerate() {
         if RESERVED_LISTENERS.contains(&listener.name.as_str()) {
-            return refuse(format!("{} is the operator's own", listener.name));
+            return reject(format!("{} is reserved for the operator", listener.name));
         }
         if layout.reserved_ports().contains(&listener.port) {
-            return refuse(format!("port {} of {} is the operator's own", listener.port, listener.name));
+            return reject(format!("port {} of {} is reserved for the operator", listener.port, listener.name));
         }
         if listener.is_outer() && listener.name == QUORUM {
-            return refuse(format!("{QUORUM} is the name of the operator's own Services"));
+            return reject(format!("{QUORUM} is reserved for the names of the operator's Services"));
         }
         security::check_listener(listener)?;
         let earlier = &listeners[..index];
         if let Some(other) =
             earlier.iter().find(|other| other.port == listener.port || other.name == listener.name)
         {
-            return refuse(format!("{} and {} need names and ports of their own", other.name, listener.name));
+            return reject(format!("{} and {} must have different names and ports", other.name, listener.name));
         }
     }
     if listeners.is_empty() {
@@ -359,19 +361,19 @@ fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, Re
     Ok(listeners.to_vec())
 }
 
-/// The rule must be one that brokers start with, and fit into a line of their file.
-fn topic_names(rule: Option<&TopicNames>) -> Result<Option<TopicNames>, Refusal> {
-    let Some(rule) = rule else { return Ok(None) };
-    let lines = [Some(&rule.pattern), rule.description.as_ref()];
+/// Validates the topic name pattern. Brokers must be able to parse it, and it must fit on one line of their config file.
+fn topic_names(naming: Option<&TopicNames>) -> Result<Option<TopicNames>, Refusal> {
+    let Some(naming) = naming else { return Ok(None) };
+    let lines = [Some(&naming.pattern), naming.description.as_ref()];
     if lines.into_iter().flatten().any(|text| text.contains(['\n', '\r']) || text.trim() != text) {
-        return Err(Refusal::InvalidTopicNames("a rule has one line, without blanks around it".to_owned()));
+        return Err(Refusal::InvalidTopicNames("each value must be one line, without surrounding whitespace".to_owned()));
     }
-    milena_core::controller::TopicNames::new(&rule.pattern, rule.description.as_deref())
+    milena_core::controller::TopicNames::new(&naming.pattern, naming.description.as_deref())
         .map_err(|error| Refusal::InvalidTopicNames(error.to_string()))?;
-    Ok(Some(rule.clone()))
+    Ok(Some(naming.clone()))
 }
 
-/// Variables win over the file that the operator writes.
+/// Rejects reserved environment variables, because they would override the config file that the operator writes.
 fn template(template: &PodTemplate) -> Result<PodTemplate, Refusal> {
     let is_owned =
         |name: &str| OWNED_VARIABLES.iter().any(|prefix| name.to_ascii_uppercase().starts_with(prefix));
@@ -392,12 +394,12 @@ fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, Refusal> {
     let is_key =
         |key: &str| !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     if let Some(key) = cluster.spec.config.keys().find(|key| !is_key(key)) {
-        return Err(Refusal::InvalidConfig(format!("{key}: is not the name of a Kafka key")));
+        return Err(Refusal::InvalidConfig(format!("{key}: is not a valid Kafka config key")));
     }
     let text = |(key, value): (&String, &crate::crd::ConfigValue)| match value.text() {
         Some(text) if !text.contains(['\n', '\r']) => Ok((key.clone(), text)),
-        Some(_) => Err(Refusal::InvalidConfig(format!("{key}: a value has one line"))),
-        None => Err(Refusal::InvalidConfig(format!("{key}: a value is text, a number or a flag"))),
+        Some(_) => Err(Refusal::InvalidConfig(format!("{key}: the value must be a single line"))),
+        None => Err(Refusal::InvalidConfig(format!("{key}: the value must be a string, a number or a boolean"))),
     };
     let config: BTreeMap<_, _> = cluster.spec.config.iter().map(text).collect::<Result<_, _>>()?;
     check_keys(&config)?;
@@ -405,7 +407,7 @@ fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, Refusal> {
     Ok(config)
 }
 
-/// A topic that needs more brokers than there are could never be created.
+/// Rejects replication factors above the broker count, because such topics could never be created.
 fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(), Refusal> {
     for key in REPLICATION_KEYS {
         let wants = config.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(1);
@@ -416,7 +418,7 @@ fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(),
     Ok(())
 }
 
-/// What no broker starts with ends here: better no change than no broker.
+/// Rejects a configuration with which a broker would fail to start. Running brokers then keep their current configuration.
 fn check_keys(config: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let mut properties = Properties::default();
     let keys = config.iter().filter(|(key, _)| *key != security::OPEN_WITHOUT_RULES);

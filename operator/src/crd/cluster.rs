@@ -30,9 +30,9 @@ use super::security::{Authorization, CertificateStatus, ClusterCa};
     shortname = "kafka",
     category = "milena",
     scale(spec_replicas_path = ".spec.brokers", status_replicas_path = ".status.brokers", label_selector_path = ".status.labelSelector"),
-    printcolumn(name = "Brokers", type_ = "integer", json_path = ".spec.brokers", description = "Brokers that the spec asks for"),
+    printcolumn(name = "Brokers", type_ = "integer", json_path = ".spec.brokers", description = "Desired number of brokers"),
     printcolumn(name = "Ready Brokers", type_ = "integer", json_path = ".status.readyBrokers", description = "Brokers that are ready"),
-    printcolumn(name = "Bootstrap", type_ = "string", json_path = ".status.listeners[0].bootstrapServers", description = "Where clients of the first listener connect to"),
+    printcolumn(name = "Bootstrap", type_ = "string", json_path = ".status.listeners[0].bootstrapServers", description = "Bootstrap servers of the first listener"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].status"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].reason", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
@@ -41,33 +41,33 @@ use super::security::{Authorization, CertificateStatus, ClusterCa};
 )]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct KafkaClusterSpec {
-    /// How many brokers. The number can grow and shrink: replicas move before a broker stops.
+    /// Number of brokers. It can be raised or lowered. Replicas are moved off a broker before it is removed.
     #[schemars(range(min = 1, max = 1000))]
     pub(crate) brokers: i32,
-    /// Controllers in pods of their own. When absent, the first brokers (one of up to two, three of more) form the
-    /// metadata quorum. Both can change while the cluster runs.
+    /// Dedicated controller pods. If unset, the first broker forms the metadata quorum, or the first three if there are at least
+    /// three. Can be changed while the cluster runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) controllers: Option<Controllers>,
-    /// Whether replicas are moved to brokers that have few of them, such as new ones. Moves copy records over the network.
+    /// Whether to move replicas to brokers that have few, such as new brokers. This copies records over the network.
     #[serde(default)]
     pub(crate) rebalance: bool,
-    /// How many bytes a second each broker may spend on replicas that move, such as 50Mi. Unlimited when absent.
+    /// Limit on each broker's reassignment traffic in bytes per second, such as 50Mi. Unlimited if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("moveRate must be a positive quantity such as 50Mi"))]
     pub(crate) move_rate: Option<String>,
-    /// The volume of each broker. It can grow.
+    /// Storage of each broker. It can be expanded.
     pub(crate) storage: Storage,
-    /// Image of the brokers; the operator's default when absent.
+    /// Broker image. Defaults to the operator's broker image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub(crate) image: Option<String>,
-    /// Secrets with which the image is pulled.
+    /// Secrets for pulling the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<LocalObjectReference>>")]
     pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
-    /// Where clients connect to. Without any there is `plain` on port 9092.
+    /// Client listeners. The default is one listener named `plain` on port 9092.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(
@@ -75,55 +75,56 @@ pub(crate) struct KafkaClusterSpec {
         validation = Rule::new("self.all(a, self.exists_one(b, a.port == b.port))").message("two listeners cannot share a port")
     )]
     pub(crate) listeners: Vec<Listener>,
-    /// Who may do what. When absent, everybody may do everything. Needs TLS between the nodes.
+    /// Enables ACLs. If unset, all operations are allowed. Requires TLS between the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
-    /// Whether the nodes speak TLS with each other. When absent, they do, unless version 0.1.0 made the cluster and nothing
-    /// else needs it. It can change while the cluster runs: the brokers restart three times.
+    /// Whether the nodes use TLS with each other. Defaults to true, except in clusters created by version 0.1.0 that have no
+    /// authorization. Changing it restarts the brokers three times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node_tls: Option<bool>,
-    /// The authority that signs the certificates of nodes and users.
+    /// The CA that signs the certificates of nodes and users.
     #[serde(default, skip_serializing_if = "ClusterCa::is_default")]
     pub(crate) cluster_ca: ClusterCa,
-    /// The web page of the cluster, at the Service NAME-console. When absent there is one, unless version 0.1.0 made the cluster
-    /// or every listener asks for certificates.
+    /// The web console, at the Service NAME-console. Enabled by default, unless version 0.1.0 created the cluster or every
+    /// listener requires client certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) console: Option<Console>,
-    /// Which connections the NetworkPolicy of the pods lets in.
+    /// Settings of the pods' NetworkPolicy.
     #[serde(default, skip_serializing_if = "NetworkAccess::is_default")]
     pub(crate) network_policy: NetworkAccess,
-    /// Broker configuration: Kafka's keys. Those that describe the cluster itself (node.id, listeners, log.dirs, ...) are the operator's.
+    /// Kafka broker configuration. Keys such as node.id, listeners and log.dirs are reserved for the operator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256))]
     pub(crate) config: BTreeMap<String, ConfigValue>,
-    /// The rule for the names of new topics, however they are made. Topics of Kafka itself are exempt.
+    /// Pattern that all new topic names must match, however the topic is created. Internal topics are exempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_names: Option<TopicNames>,
-    /// Processor and memory of each broker. When absent, a broker requests 100m and 512Mi.
+    /// CPU and memory of each broker. The default requests are 100m and 512Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<ResourceRequirements>")]
     pub(crate) resources: Option<ResourceRequirements>,
     /// Additions to the broker pods.
     #[serde(default, skip_serializing_if = "PodTemplate::is_empty")]
     pub(crate) pod_template: PodTemplate,
-    /// Whether the operator waits for your word before it restarts brokers that serve, or moves replicas: status.plan says what it
-    /// is about to do, and the annotation kafka.milena.dev/approved-plan lets the plan of that id begin.
+    /// With Manual, the operator waits for approval before it restarts ready brokers or moves replicas. To approve status.plan,
+    /// set the annotation kafka.milena.dev/approved-plan to its id.
     #[serde(default)]
     pub(crate) approval: Approval,
-    /// Whether the volumes, and the records on them, are deleted with this resource.
+    /// Whether the PVCs, and the records on them, are deleted with this resource.
     #[serde(default)]
     pub(crate) delete_claims: bool,
-    /// Other namespaces whose topics may name this cluster; "*" stands for all.
+    /// Other namespaces whose KafkaTopics may refer to this cluster. "*" means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000))]
     pub(crate) allowed_namespaces: Vec<String>,
-    /// Other namespaces whose users may name this cluster; "*" stands for all. A KafkaUser there can give itself every right.
+    /// Other namespaces whose KafkaUsers may refer to this cluster. "*" means all. Such a KafkaUser can grant itself any
+    /// permission.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000))]
     pub(crate) allowed_user_namespaces: Vec<String>,
 }
 
-/// The volume of a broker.
+/// Storage of a node.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -133,40 +134,40 @@ pub(crate) struct KafkaClusterSpec {
     validation = Rule::new("self.ephemeral == oldSelf.ephemeral").message("ephemeral is immutable")
 )]
 pub(crate) struct Storage {
-    /// Size of the volume, such as 100Gi. It can be raised while the brokers run, if the class lets volumes grow.
+    /// Size of each volume, such as 100Gi. It can be raised while the brokers run if the storage class allows expansion.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("storage.size must be a positive quantity such as 100Gi"))]
     pub(crate) size: String,
-    /// How many such volumes each node has. Partitions spread over them. Immutable.
+    /// Number of volumes per node. Partitions are spread across them. Immutable.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 16))]
     pub(crate) volumes: i32,
-    /// Whether the volumes, and the records on them, live only as long as the pod: for tests. Immutable.
+    /// Whether the volumes and their records are deleted with the pod. Meant for tests. Immutable.
     #[serde(default)]
     pub(crate) ephemeral: bool,
-    /// Class of the volume; the Kubernetes cluster's default when absent. With another one, the nodes get new volumes one after
-    /// the other, and fill them from each other.
+    /// Storage class. Defaults to the Kubernetes default. After a change, the nodes get new volumes one at a time and replicate
+    /// their data from each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) storage_class_name: Option<String>,
-    /// Annotations of the claims, for tools that back up volumes or keep them. One that leaves the spec stays on the claims.
+    /// Annotations for the PVCs, such as for backup tools. Removing one here does not remove it from the PVCs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
 }
 
-/// Controllers in pods of their own.
+/// Dedicated controller pods.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Controllers {
-    /// How many; an odd number, of which the smaller half may fail.
+    /// Number of controllers. Must be odd. The quorum survives the failure of a minority.
     #[serde(default = "three")]
     #[schemars(range(min = 1, max = 9))]
     #[x_kube(validation = Rule::new("self % 2 == 1").message("controllers.replicas must be odd: an even number survives no more failures"))]
     pub(crate) replicas: i32,
-    /// The volume of each controller.
+    /// Storage of each controller.
     pub(crate) storage: Storage,
-    /// Processor and memory of each controller. When absent, a controller requests 50m and 128Mi.
+    /// CPU and memory of each controller. The default requests are 50m and 128Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<ResourceRequirements>")]
     pub(crate) resources: Option<ResourceRequirements>,
@@ -180,28 +181,28 @@ fn three() -> i32 {
     3
 }
 
-/// The rule for the names of new topics.
+/// Pattern for the names of new topics.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TopicNames {
-    /// A regular expression that whole names match, such as [a-z]+[.](event|state)[.]v[0-9]+.
+    /// A regular expression that the whole name must match, such as [a-z]+[.](event|state)[.]v[0-9]+.
     #[schemars(length(min = 1, max = 1000))]
     pub(crate) pattern: String,
-    /// What it means, for messages: <domain>.<event or state>.v<version>.
+    /// Description for error messages, such as <domain>.<event or state>.v<version>.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 500))]
     pub(crate) description: Option<String>,
 }
 
-/// Which connections the NetworkPolicy of the pods lets in.
+/// Settings of the pods' NetworkPolicy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NetworkAccess {
-    /// Whether only the pods of the cluster and the operator reach the inner listeners. When false, everything is let in.
+    /// Whether only the cluster's pods and the operator may reach the internal listeners. If false, all traffic is allowed.
     #[serde(default = "yes")]
     pub(crate) enabled: bool,
-    /// Ports that are open beside those of the listeners. A service mesh needs its own: 15008 for Istio's ambient mode, 4143
-    /// for Linkerd.
+    /// Ports to open in addition to the listeners. A service mesh needs its port: 15008 for Istio's ambient mode, 4143 for
+    /// Linkerd.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(range(min = 1, max = 65535)))]
     pub(crate) ports: Vec<i32>,
@@ -227,13 +228,13 @@ fn yes() -> bool {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PodTemplate {
-    /// Labels beside the operator's own.
+    /// Additional pod labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) labels: BTreeMap<String, String>,
-    /// Annotations beside the operator's own.
+    /// Additional pod annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
-    /// Which nodes and which neighbours the pods want.
+    /// Node affinity, pod affinity and pod anti-affinity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Affinity>")]
     pub(crate) affinity: Option<Affinity>,
@@ -248,27 +249,27 @@ pub(crate) struct PodTemplate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<TopologySpreadConstraint>>")]
     pub(crate) topology_spread_constraints: Vec<TopologySpreadConstraint>,
-    /// Which pods give way when nodes are full.
+    /// Name of the pods' PriorityClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) priority_class_name: Option<String>,
-    /// How long a broker may take to stop in order. When absent, 60 seconds.
+    /// Time allowed for a broker's clean shutdown. Defaults to 60 seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 5, max = 86400))]
     pub(crate) termination_grace_period_seconds: Option<i64>,
-    /// Variables of the brokers beside the operator's own.
+    /// Additional environment variables of the brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<EnvVar>>")]
     pub(crate) env: Vec<EnvVar>,
-    /// Further volumes of the pods, as in a pod.
+    /// Additional volumes, in the format of a pod spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "objects")]
     pub(crate) volumes: Vec<serde_json::Value>,
-    /// Where the brokers have them.
+    /// Additional volume mounts of the brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<VolumeMount>>")]
     pub(crate) volume_mounts: Vec<VolumeMount>,
-    /// Security context of the pods, in place of the operator's (user and group 10001, RuntimeDefault).
+    /// Security context of the pods. Replaces the default (user and group 10001, RuntimeDefault).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<PodSecurityContext>")]
     pub(crate) security_context: Option<PodSecurityContext>,
@@ -280,49 +281,49 @@ impl PodTemplate {
     }
 }
 
-/// What is known about the cluster.
+/// The observed state of the cluster.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterStatus {
-    /// The generation of the spec that this status speaks of.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observed_generation: Option<i64>,
-    /// Ready, Progressing, Degraded; Stalled while the spec is refused.
+    /// Ready, Progressing and Degraded; also Stalled while the spec is rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         schema_with = "bare::<Vec<Condition>>",
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"])
     )]
     pub(crate) conditions: Vec<Condition>,
-    /// Kafka's id of the cluster, kept on the volumes.
+    /// The Kafka cluster id, which is stored on the volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<String>,
     /// Addresses by listener.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) listeners: Vec<ListenerStatus>,
-    /// The authority and what it has signed for the nodes.
+    /// The CA certificate and the node certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<CertificateStatus>>")]
     pub(crate) certificates: Vec<CertificateStatus>,
-    /// What selects the brokers' pods, for autoscalers.
+    /// Label selector of the broker pods, for autoscalers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) label_selector: Option<String>,
-    /// What the operator is about to do.
+    /// The operator's pending changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<Plan>,
-    /// Brokers that leave.
+    /// Progress of a scale-down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<Leaving>>")]
     pub(crate) leaving: Option<Leaving>,
-    /// Brokers that exist.
+    /// Number of existing brokers.
     #[serde(default)]
     pub(crate) brokers: i32,
-    /// Brokers that are ready.
+    /// Number of ready brokers.
     #[serde(default)]
     pub(crate) ready_brokers: i32,
 }
 
-/// Whether plans begin by themselves.
+/// Whether a plan starts automatically or needs approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) enum Approval {
     #[default]
@@ -330,36 +331,36 @@ pub(crate) enum Approval {
     Manual,
 }
 
-/// What the operator is about to do.
+/// The operator's pending changes.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Plan {
-    /// What an approval names.
+    /// The id to put in the approval annotation.
     pub(crate) id: String,
-    /// In this order.
+    /// The steps, in order.
     pub(crate) steps: Vec<String>,
 }
 
-/// Brokers that leave, and how far they have come.
+/// Progress of a scale-down.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Leaving {
-    /// The first of them; all with higher numbers leave with it.
+    /// Lowest id of the brokers being removed.
     pub(crate) from: i32,
-    /// Partitions that still have replicas there.
+    /// Number of partitions that still have replicas on those brokers.
     pub(crate) partitions: i64,
-    /// How much these replicas weigh.
+    /// Total size of those replicas.
     pub(crate) bytes: i64,
-    /// An estimate of the time until all have moved, by the time that it took so far.
+    /// Estimated time until all replicas have moved, based on the rate so far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seconds_left: Option<i64>,
-    /// When it began, and with how many bytes.
+    /// When the scale-down started.
     pub(crate) since: Time,
-    /// Bytes that there were to move when it began.
+    /// Bytes to move when the scale-down started.
     pub(crate) bytes_at_first: i64,
 }
 
-/// Where the clients of a listener connect to.
+/// The addresses of a listener.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListenerStatus {
@@ -367,7 +368,7 @@ pub(crate) struct ListenerStatus {
     pub(crate) name: String,
     /// Value for a client's `bootstrap.servers`.
     pub(crate) bootstrap_servers: String,
-    /// Where clients outside reach each broker, in their order.
+    /// External address of each broker, ordered by broker id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) addresses: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! The listeners of a `KafkaCluster`: where clients connect to, and how they get there from outside.
+//! The client listeners of a `KafkaCluster`, and their settings for external access.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,13 @@ use super::security::{Authentication, ListenerCertificate};
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.service) || self.type != 'ClusterIP'")
-        .message("service belongs to listeners that clients outside reach: NodePort, LoadBalancer and TLSRoute"),
+        .message("service is only for external listeners: NodePort, LoadBalancer and TLSRoute"),
     validation = Rule::new("self.type != 'LoadBalancer' || !has(self.service) || !has(self.service.host) || self.service.host.contains('{id}')")
-        .message("service.host contains {id}, the number of the broker: each has a load balancer of its own"),
+        .message("service.host must contain {id}, the broker id: each broker has a separate load balancer"),
     validation = Rule::new("(self.type == 'TLSRoute') == has(self.gateway)")
-        .message("gateway belongs to listeners of the type TLSRoute"),
+        .message("gateway must be set if and only if type is TLSRoute"),
     validation = Rule::new("self.type != 'TLSRoute' || self.tls && has(self.service) && has(self.service.host) && self.service.host.contains('{id}')")
-        .message("a TLSRoute needs tls: true, and a service.host that contains {id}, the number of the broker"),
+        .message("a TLSRoute needs tls: true, and a service.host that contains {id}, the broker id"),
     validation = Rule::new("self.tls || !has(self.certificate) && (!has(self.authentication) || self.authentication.type != 'tls')")
         .message("a certificate needs tls: true")
 )]
@@ -28,59 +28,59 @@ pub(crate) struct Listener {
     /// Name of the listener: lower-case letters and digits.
     #[schemars(length(min = 1, max = 15))]
     #[x_kube(
-        validation = Rule::new("self.matches('^[a-z][a-z0-9]*$')").message("a listener's name is made of lower-case letters and digits and begins with a letter"),
-        validation = Rule::new("!(self in ['controller', 'replication', 'http'])").message("controller, replication and http are the operator's own listeners")
+        validation = Rule::new("self.matches('^[a-z][a-z0-9]*$')").message("a listener name must be lower-case letters and digits, starting with a letter"),
+        validation = Rule::new("!(self in ['controller', 'replication', 'http'])").message("controller, replication and http are reserved names")
     )]
     pub(crate) name: String,
     /// Port of the listener.
     #[schemars(range(min = 1024, max = 65535))]
     #[x_kube(validation = Rule::new("!(self in [9091, 9644])")
-        .message("ports 9091 (replication) and 9644 (metrics) are the operator's own"))]
+        .message("ports 9091 (replication) and 9644 (metrics) are reserved"))]
     pub(crate) port: i32,
-    /// How it is reached: ClusterIP, from inside the Kubernetes cluster; NodePort, at a port of every node; LoadBalancer, at a
-    /// load balancer for each broker; TLSRoute, through a Gateway that tells the brokers by their names.
+    /// How clients reach the listener. ClusterIP: from inside Kubernetes. NodePort: at a port on every node. LoadBalancer: at one
+    /// load balancer per broker. TLSRoute: through a Gateway that routes by host name.
     #[serde(default, rename = "type")]
     pub(crate) kind: ListenerType,
     /// The Gateway of a TLSRoute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gateway: Option<Gateway>,
-    /// Whether clients speak TLS.
+    /// Whether clients connect with TLS.
     #[serde(default)]
     pub(crate) tls: bool,
-    /// What clients show. When absent, nothing.
+    /// How clients authenticate. No authentication if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authentication: Option<Authentication>,
-    /// A certificate from elsewhere: that of an issuerRef of cert-manager, or a secretName with tls.crt, tls.key and ca.crt. When
-    /// absent, the cluster's authority signs one.
+    /// An externally provided certificate: a cert-manager issuerRef, or a secretName with tls.crt, tls.key and ca.crt. If unset,
+    /// the cluster CA signs one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<ListenerCertificate>>")]
     pub(crate) certificate: Option<ListenerCertificate>,
-    /// Further names by which clients reach the brokers, for the certificate.
+    /// Additional subject alternative names for the certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 50), inner(length(min = 1, max = 253)))]
     pub(crate) alternative_names: Vec<String>,
-    /// The Services of the brokers that clients outside reach.
+    /// Settings of the brokers' external Services.
     #[serde(default, skip_serializing_if = "OuterService::is_empty")]
     pub(crate) service: OuterService,
 }
 
 impl Listener {
-    /// Whether clients outside Kubernetes reach it.
+    /// Returns true if clients outside Kubernetes can reach the listener.
     pub(crate) fn is_outer(&self) -> bool {
         self.kind != ListenerType::ClusterIP
     }
 }
 
-/// A Gateway with a listener of the protocol TLS in the mode Passthrough.
+/// A Gateway with a TLS listener in Passthrough mode.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Gateway {
     #[schemars(length(min = 1, max = 253))]
     pub(crate) name: String,
-    /// The cluster's own when absent.
+    /// Defaults to the cluster's namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,
-    /// Name of the Gateway's listener; all that fit when absent.
+    /// Name of the Gateway's listener. Defaults to all matching listeners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) section_name: Option<String>,
     /// Port at which clients reach the Gateway.
@@ -93,24 +93,24 @@ fn https() -> i32 {
     443
 }
 
-/// The Services through which clients outside reach a listener: one for each broker.
+/// The Services through which external clients reach a listener, one per broker.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OuterService {
-    /// Name or address of each broker, as clients know it: {id} stands for the number of the broker, as in
-    /// broker-{id}.kafka.example.org. When absent, clients are told the address that Kubernetes gives, or that of the node.
+    /// Advertised host of each broker. {id} is replaced by the broker id, as in broker-{id}.kafka.example.org. Defaults to the
+    /// address of the load balancer or node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200))]
     #[x_kube(validation = Rule::new("self.matches('^[-.a-z0-9]*([{]id[}][-.a-z0-9]*)?$')")
         .message("service.host is a host name of lower-case letters, digits, '-' and '.', which may contain {id} once"))]
     pub(crate) host: Option<String>,
-    /// Annotations of the Services. In their values {host} stands for the name of the broker.
+    /// Annotations of the Services. In their values, {host} is replaced by the broker's host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
-    /// The implementation of the load balancers; the Kubernetes cluster's default when absent.
+    /// The load balancer implementation. Defaults to the Kubernetes default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) load_balancer_class: Option<String>,
-    /// Networks that load balancers let in, such as 203.0.113.0/24; all when empty.
+    /// Networks that may connect to the load balancers, such as 203.0.113.0/24. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     pub(crate) source_ranges: Vec<String>,
@@ -119,7 +119,7 @@ pub(crate) struct OuterService {
     pub(crate) external_traffic_policy: Option<TrafficPolicy>,
 }
 
-/// Which way connections from outside take.
+/// How external traffic is routed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) enum TrafficPolicy {
     Cluster,
@@ -131,7 +131,7 @@ impl OuterService {
         *self == Self::default()
     }
 
-    /// The name of a broker, where the spec gives one.
+    /// Returns the advertised host of a broker, if the spec sets one.
     pub(crate) fn host_of(&self, id: i32) -> Option<String> {
         self.host.as_ref().map(|host| host.replace("{id}", &id.to_string()))
     }

@@ -1,4 +1,4 @@
-//! Pieces of schema that the derive cannot print by itself.
+//! Schema helpers for cases that the derive macro cannot generate.
 
 use std::fmt;
 
@@ -6,19 +6,19 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A value of a Kafka key: people write `7`, `0.5`, `true` and `"compact"`, Kafka reads text.
+/// A Kafka config value. Users write `7`, `0.5`, `true` or `"compact"`, and each is converted to a string for Kafka.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum ConfigValue {
     Text(String),
     Flag(bool),
     Number(serde_json::Number),
-    /// An object, a list or null: refused by validation, which can name the key.
+    /// An object, a list or null. Validation rejects it later, so that the error can name the key.
     Other(Value),
 }
 
 impl ConfigValue {
-    /// The text that Kafka reads; `None` for objects, lists and null.
+    /// Returns the value as a string, or `None` for objects, lists and null.
     pub(crate) fn text(&self) -> Option<String> {
         match self {
             Self::Text(text) => Some(text.clone()),
@@ -49,14 +49,15 @@ impl JsonSchema for ConfigValue {
     }
 }
 
-/// The schema of an embedded Kubernetes type without its descriptions, which would make a CRD of hundreds of kilobytes.
+/// Returns the schema of an embedded Kubernetes type without descriptions, which would add hundreds of kilobytes to the CRD.
 pub(crate) fn bare<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     let mut value = generator.subschema_for::<T>().to_value();
     strip_descriptions(&mut value);
     Schema::try_from(value).unwrap_or_default()
 }
 
-/// The schema of a list of objects that the API server checks where they end up: theirs would be as large as all others.
+/// Returns the schema of a list of arbitrary objects. Their full schema would be as large as all others together, and the API
+/// server validates them later in the generated object.
 pub(crate) fn objects(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
@@ -78,8 +79,8 @@ fn strip_descriptions(value: &mut Value) {
     }
 }
 
-/// Doc comments wrap where the source does, while `kubectl explain` wraps by itself; and a null that is allowed would pass
-/// `has()` and then break the rules that read the field.
+/// Joins the lines of descriptions, because `kubectl explain` wraps text itself. Also removes `nullable`, because a null would
+/// pass `has()` and then break the CEL rules that read the field.
 pub(crate) fn tidy(value: &mut Value) {
     match value {
         Value::Object(fields) => {

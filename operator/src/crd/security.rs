@@ -1,15 +1,16 @@
-//! How a `KafkaCluster` is secured: listeners, access control, certificates. Fields have Strimzi's names where it has them.
+//! The security settings of a `KafkaCluster`: authentication, authorization and certificates. Fields use Strimzi's names where
+//! possible.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What clients of a listener show.
+/// How the clients of a listener authenticate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Authentication {
-    /// tls, a certificate of the cluster's authority; scram-sha-512, a password.
+    /// tls: a certificate signed by the cluster CA. scram-sha-512: a password.
     #[serde(rename = "type")]
     pub(crate) kind: AuthenticationType,
 }
@@ -22,22 +23,22 @@ pub(crate) enum AuthenticationType {
     ScramSha512,
 }
 
-/// A certificate from elsewhere.
+/// An externally provided certificate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.secretName) != has(self.issuerRef)")
-    .message("certificate has either secretName or issuerRef"))]
+    .message("set either secretName or issuerRef"))]
 pub(crate) struct ListenerCertificate {
     /// Secret with tls.crt, tls.key and, for the clients, ca.crt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) secret_name: Option<String>,
-    /// Issuer of cert-manager. The operator asks it for a certificate with all names of the listener.
+    /// A cert-manager issuer. The operator requests a certificate with all names of the listener from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issuer_ref: Option<IssuerRef>,
 }
 
-/// An issuer of cert-manager.
+/// A cert-manager issuer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct IssuerRef {
     #[schemars(length(min = 1, max = 253))]
@@ -56,13 +57,13 @@ fn cert_manager() -> String {
     "cert-manager.io".to_owned()
 }
 
-/// Access control.
+/// Authorization settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Authorization {
     #[serde(rename = "type")]
     pub(crate) kind: AuthorizationType,
-    /// Users that may do everything: CN=alice for one with a certificate, alice for one with a password.
+    /// Users with all permissions. Write CN=alice for a certificate user, or alice for a password user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100), inner(length(min = 1, max = 500)))]
     pub(crate) super_users: Vec<String>,
@@ -74,23 +75,23 @@ pub(crate) enum AuthorizationType {
     Simple,
 }
 
-/// The authority that signs the certificates of nodes and users.
+/// The CA that signs the certificates of nodes and users.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterCa {
-    /// For how many days a new authority is valid.
+    /// Validity of a new CA, in days.
     #[serde(default = "ten_years")]
     #[schemars(range(min = 1, max = 36500))]
     pub(crate) validity_days: u32,
-    /// How many days before its end it is replaced.
+    /// Number of days before its expiry at which the CA is replaced.
     #[serde(default = "a_month")]
     #[schemars(range(min = 1, max = 3650))]
     pub(crate) renewal_days: u32,
-    /// For how many days the brokers trust certificates of an authority that was replaced. As many as renewalDays when absent.
+    /// Number of days for which brokers still trust a replaced CA. Defaults to renewalDays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 3650))]
     pub(crate) overlap_days: Option<u32>,
-    /// A higher number than before replaces the authority now.
+    /// Increase this number to replace the CA now.
     #[serde(default)]
     pub(crate) generation: u32,
 }
@@ -119,10 +120,10 @@ impl ClusterCa {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CertificateStatus {
-    /// Secret that has it.
+    /// The Secret that holds the certificate.
     pub(crate) secret_name: String,
     pub(crate) expires: Time,
-    /// What its replacement waits for.
+    /// The condition that its renewal is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<String>,
 }

@@ -25,7 +25,7 @@ use crate::names::ClusterKey;
     category = "milena",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
     printcolumn(name = "Topic", type_ = "string", json_path = ".status.topicName", description = "Name of the topic in Kafka"),
-    printcolumn(name = "Partitions", type_ = "integer", json_path = ".spec.partitions", description = "Partitions that the spec asks for"),
+    printcolumn(name = "Partitions", type_ = "integer", json_path = ".spec.partitions", description = "Desired number of partitions"),
     printcolumn(name = "Actual", type_ = "integer", json_path = ".status.partitions", description = "Partitions that the topic has"),
     printcolumn(name = "Replication", type_ = "integer", json_path = ".status.replicationFactor", description = "Replicas that each partition has"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].status"),
@@ -46,50 +46,51 @@ use crate::names::ClusterKey;
     validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef is immutable")
 )]
 pub(crate) struct KafkaTopicSpec {
-    /// The cluster that has the topic. Immutable.
+    /// The cluster that the topic belongs to. Immutable.
     pub(crate) cluster_ref: ClusterRef,
-    /// Name of the topic in Kafka; the resource's name when absent. Immutable.
+    /// Name of the topic in Kafka. Defaults to the resource's name. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub(crate) topic_name: Option<String>,
-    /// How many partitions. The number can grow but never shrink.
+    /// Number of partitions. It can be raised but not lowered.
     #[schemars(range(min = 1, max = 100_000))]
     pub(crate) partitions: i32,
-    /// How many replicas each partition has. When absent, a new topic gets 3, or as many as there are brokers, and one that
-    /// exists keeps what it has. A change moves replicas.
+    /// Number of replicas per partition. If unset, a new topic gets 3, capped at the number of brokers, and an existing topic is
+    /// not changed. Changing it reassigns replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub(crate) replication_factor: Option<i32>,
-    /// Topic configuration: Kafka's keys. A key that is not here keeps whatever value it has.
+    /// Kafka topic configuration. Keys that are not listed keep their current value.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256))]
     pub(crate) config: BTreeMap<String, ConfigValue>,
-    /// What becomes of the topic, and the records in it, when this resource is deleted.
+    /// Whether the topic and its records are deleted or retained when this resource is deleted.
     #[serde(default)]
     pub(crate) deletion_policy: DeletionPolicy,
 }
 
-/// A cluster of the same namespace, or of another one that allows it.
+/// A cluster in the same namespace, or in another namespace if that cluster allows it.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterRef {
     /// Name of the KafkaCluster.
     #[schemars(length(min = 1, max = 253))]
     pub(crate) name: String,
-    /// Its namespace; that of this resource when absent. The cluster lists other namespaces whose topics and users may name it.
+    /// Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster in another namespace must list this one as
+    /// allowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub(crate) namespace: Option<String>,
 }
 
 impl ClusterRef {
-    /// The cluster that a resource in `namespace` means.
+    /// Returns the key of the referenced cluster for a resource in `namespace`.
     pub(super) fn key(&self, namespace: Option<String>) -> ClusterKey {
         ClusterKey::new(self.namespace.clone().or(namespace).unwrap_or_default(), self.name.clone())
     }
 }
 
-/// What becomes of a topic when its resource is deleted.
+/// Whether a topic is deleted or retained when its resource is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) enum DeletionPolicy {
     #[default]
@@ -97,11 +98,11 @@ pub(crate) enum DeletionPolicy {
     Retain,
 }
 
-/// What is known about the topic.
+/// The observed state of the topic.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TopicStatus {
-    /// The generation of the spec that this status speaks of.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
@@ -114,7 +115,8 @@ pub(crate) struct TopicStatus {
     /// Name of the topic in Kafka.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_name: Option<String>,
-    /// Kafka's id of the topic that has been as this resource says. With deletionPolicy Delete it goes with the resource.
+    /// The Kafka id of the topic that last matched this resource. With deletionPolicy Delete, that topic is deleted with the
+    /// resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_id: Option<String>,
     /// Partitions that the topic has.
@@ -126,7 +128,7 @@ pub(crate) struct TopicStatus {
     /// Partitions whose replicas are moving.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) partitions_moving: i32,
-    /// The keys that this resource has set on the topic: those it takes back when they leave the spec.
+    /// The config keys that this resource has set. They are reset when they are removed from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) config_keys: Vec<String>,
 }

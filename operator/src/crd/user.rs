@@ -1,4 +1,4 @@
-//! `KafkaUser`: how a client logs in, what it may do, and how much it may take.
+//! `KafkaUser`: the authentication, ACLs and quotas of a client.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -21,60 +21,61 @@ use super::topic::ClusterRef;
     shortname = "ku",
     category = "milena",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
-    printcolumn(name = "Authentication", type_ = "string", json_path = ".spec.authentication.type", description = "How the user logs in"),
-    printcolumn(name = "Principal", type_ = "string", json_path = ".status.principal", description = "What the cluster calls the user", priority = 1),
+    printcolumn(name = "Authentication", type_ = "string", json_path = ".spec.authentication.type", description = "How the user authenticates"),
+    printcolumn(name = "Principal", type_ = "string", json_path = ".status.principal", description = "The user's principal in Kafka", priority = 1),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].status"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].reason", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("!has(self.spec.authentication) || self.spec.authentication.type == 'scram-sha-512' || self.metadata.name.size() <= 64")
-        .message("the name of a user who logs in by certificate has at most 64 characters")
+        .message("the name of a user with certificate authentication may have at most 64 characters")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef is immutable"))]
 pub(crate) struct KafkaUserSpec {
-    /// The cluster that has the user. Immutable.
+    /// The cluster that the user belongs to. Immutable.
     pub(crate) cluster_ref: ClusterRef,
-    /// How the user logs in. When absent, the user gets no credentials here, and logs in by a way that the brokers have themselves.
+    /// How the user authenticates. If unset, the operator creates no credentials, and the user needs a mechanism that is
+    /// configured on the brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authentication: Option<UserAuthentication>,
-    /// What the user may do.
+    /// The user's ACLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
-    /// How much the user may take of each broker. A limit that is absent is not set.
+    /// The user's quotas on each broker. Only the listed quotas are set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) quotas: Option<Quotas>,
 }
 
-/// How a user logs in.
+/// How a user authenticates.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.password) || self.type == 'scram-sha-512'")
-        .message("authentication.password belongs to type scram-sha-512"),
+        .message("authentication.password requires type scram-sha-512"),
     validation = Rule::new("(!has(self.validityDays) && !has(self.renewalDays)) || self.type == 'tls'")
-        .message("authentication.validityDays and renewalDays belong to type tls"),
+        .message("authentication.validityDays and renewalDays require type tls"),
     validation = Rule::new("(has(self.renewalDays) ? self.renewalDays : 30) < (has(self.validityDays) ? self.validityDays : 365)")
         .message("authentication.renewalDays (30 when absent) must be less than validityDays (365 when absent)")
 )]
 pub(crate) struct UserAuthentication {
-    /// tls: by a certificate in the Secret of this name. tls-external: by a certificate for CN=<name> from elsewhere.
-    /// scram-sha-512: by the password in the Secret of this name.
+    /// tls: a certificate in the Secret named like this resource. tls-external: an externally issued certificate for CN=<name>.
+    /// scram-sha-512: a password in the Secret named like this resource.
     #[serde(rename = "type")]
     pub(crate) kind: UserAuthenticationType,
-    /// Where the password is; a random one is made when absent.
+    /// The source of the password. If unset, the operator generates a random one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password: Option<Password>,
-    /// How long a certificate is valid; 365 when absent.
+    /// Validity of a certificate, in days. Defaults to 365.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub(crate) validity_days: Option<u32>,
-    /// How long before its end a certificate is replaced; 30 when absent.
+    /// Number of days before its expiry at which a certificate is renewed. Defaults to 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub(crate) renewal_days: Option<u32>,
 }
 
-/// The ways to log in.
+/// The authentication methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) enum UserAuthenticationType {
     #[serde(rename = "tls")]
@@ -86,15 +87,15 @@ pub(crate) enum UserAuthenticationType {
     ScramSha512,
 }
 
-/// A password that somebody else made.
+/// An externally provided password.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Password {
-    /// Where it is.
+    /// The source of the password.
     pub(crate) value_from: ValueFrom,
 }
 
-/// Where a password is.
+/// The source of a password.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ValueFrom {
@@ -109,24 +110,24 @@ pub(crate) struct SecretKeyRef {
     /// Name of the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub(crate) name: String,
-    /// The key.
+    /// The key within the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub(crate) key: String,
 }
 
-/// What a user may do.
+/// The permissions of a user.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Authorization {
-    /// simple: by the rules in acls.
+    /// simple: use the ACLs listed in acls.
     #[serde(rename = "type")]
     pub(crate) kind: AuthorizationType,
-    /// The rules. One that denies wins over all that allow.
+    /// The ACLs. A deny ACL takes precedence over all allow ACLs.
     #[schemars(length(max = 1000))]
     pub(crate) acls: Vec<Acl>,
 }
 
-/// What decides about a user's requests.
+/// The type of authorization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum AuthorizationType {
@@ -134,22 +135,22 @@ pub(crate) enum AuthorizationType {
     Simple,
 }
 
-/// A rule: what a user may do with which resources, or may not.
+/// An ACL, which allows or denies operations on resources.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Acl {
     /// Whether the operations are allowed or denied.
     #[serde(default, rename = "type")]
     pub(crate) kind: AclType,
-    /// What the rule is about.
+    /// The resources that the ACL applies to.
     pub(crate) resource: AclResource,
-    /// The address from which the rule holds; * stands for all.
+    /// The client IP address that the ACL applies to. * means all addresses.
     #[serde(default = "any")]
     #[schemars(length(min = 1, max = 45))]
     #[x_kube(validation = Rule::new("self == '*' || isIP(self)")
-        .message("acls[].host must be an IP address, or * for all: brokers look up no names"))]
+        .message("acls[].host must be an IP address, or * for all: brokers do not resolve host names"))]
     pub(crate) host: String,
-    /// What the user may do, or may not.
+    /// The operations to allow or deny.
     #[schemars(length(min = 1, max = 11))]
     pub(crate) operations: Vec<AclOperation>,
 }
@@ -158,7 +159,7 @@ fn any() -> String {
     "*".to_owned()
 }
 
-/// Whether a rule allows or denies; the numbers are Kafka's.
+/// Whether an ACL allows or denies. The discriminants are Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[repr(i8)]
@@ -168,28 +169,28 @@ pub(crate) enum AclType {
     Deny = 2,
 }
 
-/// What a rule is about.
+/// The resources that an ACL applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.type == 'cluster' || has(self.name)").message("acls[].resource.name is missing: * stands for all names"),
+    validation = Rule::new("self.type == 'cluster' || has(self.name)").message("acls[].resource.name is missing: use * for all names"),
     validation = Rule::new("self.type != 'cluster' || !has(self.name) || self.name == 'kafka-cluster'")
-        .message("acls[].resource of type cluster has no name: there is one cluster")
+        .message("acls[].resource of type cluster must not have a name")
 )]
 pub(crate) struct AclResource {
     /// The kind of resource.
     #[serde(rename = "type")]
     pub(crate) kind: AclResourceType,
-    /// Name of the resource, or its beginning; * stands for all.
+    /// The resource name or name prefix. * means all resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000))]
     pub(crate) name: Option<String>,
-    /// literal: the resource of this name. prefix: all whose names begin so.
+    /// literal: the resource with exactly this name. prefix: all resources whose names start with it.
     #[serde(default)]
     pub(crate) pattern_type: AclPatternType,
 }
 
-/// Kinds of resources; the numbers are Kafka's.
+/// The resource types. The discriminants are Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[repr(i8)]
@@ -201,7 +202,7 @@ pub(crate) enum AclResourceType {
     TransactionalId = 5,
 }
 
-/// How a name is meant; the numbers are Kafka's.
+/// How a resource name is matched. The discriminants are Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[repr(i8)]
@@ -211,7 +212,7 @@ pub(crate) enum AclPatternType {
     Prefix = 4,
 }
 
-/// What is done to a resource; the numbers are Kafka's.
+/// An operation on a resource. The discriminants are Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[repr(i8)]
 pub(crate) enum AclOperation {
@@ -228,33 +229,33 @@ pub(crate) enum AclOperation {
     IdempotentWrite = 12,
 }
 
-/// How much a user may take of each broker.
+/// The quotas of a user on each broker.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Quotas {
-    /// Bytes that the user may write in a second.
+    /// Bytes per second that the user may produce.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub(crate) producer_byte_rate: Option<i64>,
-    /// Bytes that the user may read in a second.
+    /// Bytes per second that the user may fetch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub(crate) consumer_byte_rate: Option<i64>,
-    /// Share of a broker's threads that the user's requests may take; 100 is one thread.
+    /// Percentage of a broker thread's time that the user's requests may use. 100 is one full thread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self > 0.0").message("quotas.requestPercentage must be more than 0"))]
     pub(crate) request_percentage: Option<f64>,
-    /// Partitions that the user may create and delete in a second.
+    /// Partitions per second that the user may create or delete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self > 0.0").message("quotas.controllerMutationRate must be more than 0"))]
     pub(crate) controller_mutation_rate: Option<f64>,
 }
 
-/// What is known about the user.
+/// The observed state of the user.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct UserStatus {
-    /// The generation of the spec that this status speaks of.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
@@ -264,41 +265,42 @@ pub(crate) struct UserStatus {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"])
     )]
     pub(crate) conditions: Vec<Condition>,
-    /// What the cluster calls the user, as in rules of access control.
+    /// The user's principal, as used in ACLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<String>,
-    /// The Secret with which clients log in.
+    /// The Secret that holds the client's credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<String>,
-    /// When the certificate in the Secret expires. Another one takes its place before.
+    /// When the certificate in the Secret expires. It is renewed before that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<Time>>")]
     pub(crate) certificate_expires: Option<Time>,
-    /// Versions of the Secret, and of what it was made from, that the cluster follows.
+    /// The versions of the Secret and of its source that were last applied to the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret_version: Option<String>,
-    /// What this resource has written to the cluster for the principal. It goes with the resource; nothing else is touched.
+    /// The credential, ACLs and quotas that this resource has written for the principal. Only these are deleted with the
+    /// resource.
     #[serde(default, skip_serializing_if = "Written::is_empty")]
     pub(crate) written: Written,
 }
 
-/// What a resource has written to the cluster.
+/// The credential, ACLs and quotas that a KafkaUser has written to the cluster.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Written {
-    /// Whether the user's password is from here.
+    /// True if this KafkaUser manages the SCRAM credential.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) password: bool,
-    /// Rules of access control.
+    /// The ACLs that this KafkaUser manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "anything")]
     pub(crate) acls: Vec<Acl>,
-    /// Kafka's keys of quotas.
+    /// The Kafka keys of the quotas that this KafkaUser manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) quotas: Vec<String>,
 }
 
-/// The schema of a list that only the operator writes.
+/// Returns the schema of a list of arbitrary objects, for a list that only the operator writes.
 fn anything(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "items": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}})
 }

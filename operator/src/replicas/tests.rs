@@ -1,8 +1,8 @@
-//! Tables: where replicas lie and how many are wanted -> where they go.
+//! Table tests: the current replicas and the desired count determine the new assignment.
 
 use super::*;
 
-/// Brokers 0, 1, ... in these racks; an upper-case rack means fenced.
+/// Returns one broker per letter, with that letter as its rack. An upper-case letter makes the broker fenced.
 fn brokers(racks: &str) -> BTreeMap<NodeId, BrokerView> {
     let broker = |rack: char| BrokerView {
         rack: Some(rack.to_lowercase().to_string().into()),
@@ -15,7 +15,7 @@ fn nodes(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-/// A partition whose replicas are all in sync.
+/// Returns a partition whose replicas are all in sync.
 fn partition(index: i32, replicas: &[i32]) -> PartitionView {
     PartitionView {
         topic: "t".to_owned(),
@@ -27,8 +27,8 @@ fn partition(index: i32, replicas: &[i32]) -> PartitionView {
     }
 }
 
-fn resized(racks: &str, partitions: &[PartitionView], wanted: usize) -> Option<Vec<NodeId>> {
-    Spread::new(&brokers(racks), partitions).resize(&partitions[0], wanted)
+fn resized(racks: &str, partitions: &[PartitionView], desired: usize) -> Option<Vec<NodeId>> {
+    Spread::new(&brokers(racks), partitions).resize(&partitions[0], desired)
 }
 
 #[test]
@@ -46,10 +46,10 @@ fn the_replica_that_is_missed_least_goes_first() {
     assert_eq!(resized("abc", &[partition(0, &[2, 1, 0])], 2), Some(nodes(&[2, 1])));
     assert_eq!(resized("aab", &[partition(0, &[0, 1, 2])], 2), Some(nodes(&[0, 2])), "two share a rack");
     let lagging = PartitionView { isr: nodes(&[1, 2]), ..partition(0, &[0, 1, 2]) };
-    assert_eq!(resized("abc", &[lagging], 2), Some(nodes(&[1, 2])), "even the first one");
+    assert_eq!(resized("abc", &[lagging], 2), Some(nodes(&[1, 2])), "even the preferred leader is removed if it lags");
     let loaded = [partition(0, &[0, 1, 2]), partition(1, &[1])];
     assert_eq!(resized("abc", &loaded, 2), Some(nodes(&[0, 2])));
-    assert_eq!(resized("abc", &loaded, 0), Some(nodes(&[0])), "one stays");
+    assert_eq!(resized("abc", &loaded, 0), Some(nodes(&[0])), "at least one replica stays");
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn what_is_even_enough_stays_and_a_second_look_asks_for_nothing_more() {
     let mut partitions: Vec<_> = (0..40).map(|index| partition(index, &[index % 2])).collect();
     let moves = even_out(&brokers("aaa"), &partitions);
     assert!(!moves.is_empty());
-    // While they move, and once they have.
+    // No further moves are planned, either during the reassignments or after them.
     for partition in &mut partitions {
         let Some(to) = moves.get(&partition.key()) else { continue };
         partition.adding = to.clone();

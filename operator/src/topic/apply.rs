@@ -1,4 +1,4 @@
-//! Carries out what was planned: one request for all topics of a cluster that need the same kind of change.
+//! Executes the planned topic changes, with one request per kind of change for all topics of a cluster.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use milena_protocol::ErrorCode;
 use super::plan::Action;
 use crate::replicas::Assignments;
 
-/// What shall be done to the topics of a cluster, sorted by kind of change.
+/// The planned changes to the topics of a cluster, grouped by kind.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     delete: Vec<String>,
@@ -19,7 +19,7 @@ pub(super) struct Batch {
     moves: Assignments,
 }
 
-/// What became of each topic that was touched.
+/// The result for each changed topic.
 pub(super) type Outcomes = BTreeMap<String, Result<(), Refused>>;
 
 impl Batch {
@@ -36,14 +36,14 @@ impl Batch {
         self.delete.push(topic.to_owned());
     }
 
-    /// Leaves out moves beyond `room`: they are planned again when others are done.
-    pub(super) fn limit_moves(&mut self, room: usize) {
-        while self.moves.len() > room {
+    /// Drops the moves beyond `limit`. They are planned again when other moves have finished.
+    pub(super) fn limit_moves(&mut self, limit: usize) {
+        while self.moves.len() > limit {
             self.moves.pop_last();
         }
     }
 
-    /// Sends it. A topic that two changes touch is well only if both are.
+    /// Sends the requests. A topic with several changes succeeds only if all of them do.
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcomes, ClientError> {
         let mut outcomes = Outcomes::new();
         if !self.delete.is_empty() {
@@ -54,7 +54,7 @@ impl Batch {
             );
         }
         if !self.create.is_empty() {
-            // Somebody else may have made it since: the next pass sees what there is.
+            // Another client may have created the topic in the meantime. The next reconcile then observes it.
             let created = admin.create_topics(&self.create, false).await?.into_iter();
             let created = created.map(|(name, id)| (name, id.map(|_| ())));
             merge(&mut outcomes, created, Some(ErrorCode::TopicAlreadyExists));
@@ -74,7 +74,7 @@ impl Batch {
     }
 }
 
-/// `harmless` is the refusal that says that what was wanted is so already.
+/// Adds `results` to `outcomes`. The error code `harmless` means that the change is already in effect, and counts as success.
 fn merge(
     outcomes: &mut Outcomes,
     results: impl IntoIterator<Item = (String, Result<(), Refused>)>,
@@ -82,13 +82,13 @@ fn merge(
 ) {
     for (name, result) in results {
         let result = match result {
-            Err(refused) if Some(refused.code) == harmless => Ok(()),
+            Err(kafka_error) if Some(kafka_error.code) == harmless => Ok(()),
             result => result,
         };
-        if let Err(refused) = &result {
-            tracing::warn!(topic = name, error = %refused, "Kafka refused a change");
+        if let Err(kafka_error) = &result {
+            tracing::warn!(topic = name, error = %kafka_error, "Kafka rejected a topic change");
         } else {
-            tracing::info!(topic = name, "changed");
+            tracing::info!(topic = name, "changed topic");
         }
         let slot = outcomes.entry(name).or_insert(Ok(()));
         if slot.is_ok() {

@@ -1,4 +1,4 @@
-//! What Kafka has of the topics of a cluster: a few requests for all of them together.
+//! Reads the state of a cluster's topics from Kafka, with a few requests for all topics together.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use milena_protocol::{ErrorCode, NodeId};
 use super::plan::ObservedTopic;
 use crate::cluster::observe::kafka::{BrokerView, MIN_IN_SYNC_KEY, PartitionView, min_in_sync};
 
-/// Each name with the topic, or `None` where there is no such topic. A topic that Kafka cannot describe is an error.
+/// The topics by name: `None` if the topic does not exist, or an error if Kafka cannot describe it.
 pub(super) type Topics = BTreeMap<String, Result<Option<ObservedTopic>, Refused>>;
 
-/// What a cluster of several brokers has beside the topics; nothing moves in one of a single broker.
+/// The brokers and ongoing reassignments of a cluster. Empty for a single-broker cluster, where no replica can move.
 #[derive(Debug, Default)]
 pub(super) struct Movement {
-    /// Absent where there is one broker, which cannot be asked whether it is there.
+    /// `None` for a single-broker cluster, whose brokers are not queried.
     pub(super) brokers: Option<BTreeMap<NodeId, BrokerView>>,
     moving: BTreeMap<TopicPartition, Reassignment>,
 }
@@ -33,7 +33,8 @@ impl Movement {
         Ok(Self { brokers: Some(brokers.collect()), moving: admin.list_reassignments().await? })
     }
 
-    /// Looks again once topics were described: one that began to move meanwhile seems to have more replicas for good.
+    /// Lists the reassignments again after describing the topics. One that started in between would otherwise look like a
+    /// permanently higher replication factor.
     async fn follow(&mut self, admin: &Admin) -> Result<(), ClientError> {
         if self.brokers.is_some() {
             self.moving.extend(admin.list_reassignments().await?);
@@ -41,38 +42,38 @@ impl Movement {
         Ok(())
     }
 
-    /// How many partitions move, whoever asked for it.
+    /// Returns the number of partitions being reassigned, including those that the operator did not start.
     pub(super) fn len(&self) -> usize {
         self.moving.len()
     }
 }
 
-/// Looks at the topics `names`, and at the configuration of those among them that are in `configured`.
+/// Describes the topics in `names`, and the configuration of those that are also in `configured`.
 pub(super) async fn observe(
     admin: &Admin,
     names: &[String],
     configured: &[String],
-    movement: &mut Movement,
+    reassignments: &mut Movement,
 ) -> Result<Topics, ClientError> {
     if names.is_empty() {
         return Ok(Topics::new());
     }
     let mut topics: Topics = BTreeMap::new();
-    let there = admin.describe_topics(names).await?;
-    movement.follow(admin).await?;
-    for (name, described) in there {
+    let existing = admin.describe_topics(names).await?;
+    reassignments.follow(admin).await?;
+    for (name, described) in existing {
         let topic = match described {
-            Ok(topic) => Ok(Some(observed(&topic, movement))),
-            Err(refused) if refused.code == ErrorCode::UnknownTopicOrPartition => Ok(None),
-            Err(refused) => Err(refused),
+            Ok(topic) => Ok(Some(observed(&topic, reassignments))),
+            Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => Ok(None),
+            Err(error) => Err(error),
         };
         topics.insert(name, topic);
     }
-    if movement.brokers.is_some() {
+    if reassignments.brokers.is_some() {
         observe_min_in_sync(admin, &mut topics).await?;
     }
-    let is_there = |name: &&String| matches!(topics.get(*name), Some(Ok(Some(_))));
-    let resources: Vec<_> = configured.iter().filter(is_there).map(ConfigResource::topic).collect();
+    let exists = |name: &&String| matches!(topics.get(*name), Some(Ok(Some(_))));
+    let resources: Vec<_> = configured.iter().filter(exists).map(ConfigResource::topic).collect();
     if resources.is_empty() {
         return Ok(topics);
     }
@@ -80,17 +81,17 @@ pub(super) async fn observe(
         let Some(slot) = topics.get_mut(&resource.name) else { continue };
         match (slot, entries) {
             (Ok(Some(topic)), Ok(entries)) => topic.config = set_on_topic(entries),
-            (slot, Err(refused)) => *slot = Err(refused),
+            (slot, Err(error)) => *slot = Err(error),
             (_, Ok(_)) => {}
         }
     }
     Ok(topics)
 }
 
-/// What must be in sync in each topic that is there, wherever that is set.
+/// Reads the effective `min.insync.replicas` of each existing topic.
 async fn observe_min_in_sync(admin: &Admin, topics: &mut Topics) -> Result<(), ClientError> {
-    let there = topics.iter().filter(|(_, topic)| matches!(topic, Ok(Some(_))));
-    let resources: Vec<_> = there.map(|(name, _)| ConfigResource::topic(name)).collect();
+    let existing = topics.iter().filter(|(_, topic)| matches!(topic, Ok(Some(_))));
+    let resources: Vec<_> = existing.map(|(name, _)| ConfigResource::topic(name)).collect();
     if resources.is_empty() {
         return Ok(());
     }
@@ -101,9 +102,9 @@ async fn observe_min_in_sync(admin: &Admin, topics: &mut Topics) -> Result<(), C
     Ok(())
 }
 
-fn observed(topic: &TopicDescription, movement: &Movement) -> ObservedTopic {
+fn observed(topic: &TopicDescription, reassignments: &Movement) -> ObservedTopic {
     let view = |partition: &PartitionDescription| {
-        let moving = movement.moving.get(&(topic.name.clone(), partition.index));
+        let moving = reassignments.moving.get(&(topic.name.clone(), partition.index));
         PartitionView::new(&topic.name, partition, moving)
     };
     ObservedTopic {

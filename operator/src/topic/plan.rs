@@ -1,4 +1,4 @@
-//! What has to be done to a topic: wanted and observed -> actions, or the reason why not. Pure.
+//! Plans the changes to a topic from its desired and observed state, or rejects the spec. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use super::validate::{Refusal, ValidatedTopic};
 use crate::cluster::observe::kafka::PartitionView;
 use crate::replicas::{Assignments, Spread};
 
-/// A topic as Kafka has it.
+/// The state of a topic in Kafka.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ObservedTopic {
     pub(crate) id: String,
-    /// By index.
+    /// Ordered by partition index.
     pub(crate) partitions: Vec<PartitionView>,
-    /// How many replicas must be in sync, wherever that is set; `None` where it was not asked for.
+    /// The effective `min.insync.replicas`, or `None` if it was not queried.
     pub(crate) min_in_sync: Option<usize>,
     /// The keys that are set on the topic itself.
     pub(crate) config: BTreeMap<String, String>,
@@ -26,16 +26,16 @@ impl ObservedTopic {
         i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
     }
 
-    /// How many replicas every partition has, those that are still being made not counted.
+    /// Returns the lowest replica count of any partition, without replicas that are still being added.
     pub(crate) fn replication_factor(&self) -> i32 {
         let fewest = self.partitions.iter().map(PartitionView::replication_factor).min();
         i32::try_from(fewest.unwrap_or(0)).unwrap_or(i32::MAX)
     }
 
-    /// Partitions that have `wanted` replicas and keep as many, even if these move from broker to broker.
-    pub(crate) fn settled(&self, wanted: usize) -> usize {
+    /// Counts the partitions that have `desired` replicas both now and after their current reassignment.
+    pub(crate) fn settled(&self, desired: usize) -> usize {
         let is_settled =
-            |it: &&PartitionView| it.replication_factor() == wanted && it.target().len() == wanted;
+            |it: &&PartitionView| it.replication_factor() == desired && it.target().len() == desired;
         self.partitions.iter().filter(is_settled).count()
     }
 
@@ -47,38 +47,39 @@ impl ObservedTopic {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
     Create(NewTopic),
-    /// To this many partitions.
+    /// Raises the partition count to this number.
     Grow(i32),
     Configure(BTreeMap<String, ConfigChange>),
-    /// To these replicas.
+    /// Reassigns partitions to these replicas.
     Move(Assignments),
 }
 
-/// `applied` are the keys that the resource has set before: those that left its spec are taken back. `spread` is how
-/// replicas lie on the brokers that take part; there is none in a cluster of one broker.
+/// Returns the actions that make the topic match `desired`. `applied` lists the config keys that the resource has set before;
+/// those no longer in its spec are reset. `spread` is the replica distribution across the unfenced brokers, or `None` for a
+/// single-broker cluster.
 pub(crate) fn plan(
-    wanted: &ValidatedTopic,
+    desired: &ValidatedTopic,
     observed: Option<&ObservedTopic>,
     applied: &[String],
     spread: Option<&mut Spread>,
 ) -> Result<Vec<Action>, Refusal> {
     let Some(observed) = observed else {
-        check_brokers(wanted.initial_replication_factor, spread.as_deref())?;
-        return Ok(vec![Action::Create(create(wanted))]);
+        check_brokers(desired.initial_replication_factor, spread.as_deref())?;
+        return Ok(vec![Action::Create(create(desired))]);
     };
     let has = observed.partition_count();
-    if has > wanted.partitions {
-        return Err(Refusal::PartitionDecrease { has, wants: wanted.partitions });
+    if has > desired.partitions {
+        return Err(Refusal::PartitionDecrease { has, wants: desired.partitions });
     }
-    let moves = match wanted.replication_factor {
+    let moves = match desired.replication_factor {
         Some(wants) => resize(wants, observed, spread)?,
         None => Assignments::new(),
     };
     let mut actions = Vec::new();
-    if has < wanted.partitions {
-        actions.push(Action::Grow(wanted.partitions));
+    if has < desired.partitions {
+        actions.push(Action::Grow(desired.partitions));
     }
-    let changes = config_changes(wanted, observed, applied);
+    let changes = config_changes(desired, observed, applied);
     if !changes.is_empty() {
         actions.push(Action::Configure(changes));
     }
@@ -88,7 +89,8 @@ pub(crate) fn plan(
     Ok(actions)
 }
 
-/// The partitions that have another number of replicas, with that many. What moves already is let finish first.
+/// Returns new assignments for the partitions with the wrong replica count. Partitions that are already moving are skipped until
+/// they finish.
 fn resize(wants: i32, observed: &ObservedTopic, spread: Option<&mut Spread>) -> Result<Assignments, Refusal> {
     let count = usize::try_from(wants).unwrap_or(1);
     let differs = |it: &&PartitionView| !it.is_moving() && it.replicas.len() != count;
@@ -99,9 +101,9 @@ fn resize(wants: i32, observed: &ObservedTopic, spread: Option<&mut Spread>) -> 
     let Some(spread) = spread else {
         return Err(Refusal::ReplicationFactorChange { has: observed.replication_factor(), wants });
     };
-    let away = Refusal::BrokersAway { wants, active: spread.active() };
+    let too_few_brokers = Refusal::BrokersAway { wants, active: spread.active() };
     let resized = different.into_iter().map(|it| Some((it.key(), spread.resize(it, count)?)));
-    resized.collect::<Option<_>>().ok_or(away)
+    resized.collect::<Option<_>>().ok_or(too_few_brokers)
 }
 
 fn check_brokers(wants: i32, spread: Option<&Spread>) -> Result<(), Refusal> {
@@ -113,30 +115,30 @@ fn check_brokers(wants: i32, spread: Option<&Spread>) -> Result<(), Refusal> {
     }
 }
 
-fn create(wanted: &ValidatedTopic) -> NewTopic {
+fn create(desired: &ValidatedTopic) -> NewTopic {
     NewTopic {
-        name: wanted.name.clone(),
-        partitions: Some(wanted.partitions),
-        replication_factor: i16::try_from(wanted.initial_replication_factor).ok(),
-        configs: wanted.config.clone(),
+        name: desired.name.clone(),
+        partitions: Some(desired.partitions),
+        replication_factor: i16::try_from(desired.initial_replication_factor).ok(),
+        configs: desired.config.clone(),
     }
 }
 
 fn config_changes(
-    wanted: &ValidatedTopic,
+    desired: &ValidatedTopic,
     observed: &ObservedTopic,
     applied: &[String],
 ) -> BTreeMap<String, ConfigChange> {
-    let set = wanted.config.iter().filter(|(key, value)| {
+    let set = desired.config.iter().filter(|(key, value)| {
         observed.config.get(*key).is_none_or(|present| shown(key, present) != shown(key, value))
     });
     let set = set.map(|(key, value)| (key.clone(), ConfigChange::Set(value.clone())));
-    let left = |key: &&String| !wanted.config.contains_key(*key) && observed.config.contains_key(*key);
-    let taken_back = applied.iter().filter(left).map(|key| (key.clone(), ConfigChange::Delete));
-    set.chain(taken_back).collect()
+    let left = |key: &&String| !desired.config.contains_key(*key) && observed.config.contains_key(*key);
+    let reset = applied.iter().filter(left).map(|key| (key.clone(), ConfigChange::Delete));
+    set.chain(reset).collect()
 }
 
-/// A value as Kafka answers it: `compact,delete` for `compact, delete`, `1.0` for `1`.
+/// Normalises a value as Kafka returns it: `compact,delete` for `compact, delete`, and `1.0` for `1`.
 fn shown(key: &str, value: &str) -> String {
     topic::key(key).map_or_else(|| value.to_owned(), |key| key.shown(value))
 }

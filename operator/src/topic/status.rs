@@ -1,4 +1,4 @@
-//! What is said about a topic: what there is and what was tried -> status. Pure.
+//! Computes the status of a topic from its observed state and the attempted changes. This module does no I/O.
 
 use k8s_openapi::jiff::Timestamp;
 use milena_client::Refused;
@@ -10,23 +10,23 @@ use super::validate::Refusal;
 use crate::conditions::Outlook;
 use crate::crd::{KafkaTopic, TopicStatus};
 
-/// The reason while replicas move.
+/// The condition reason while replicas are being reassigned.
 const MOVING: &str = "MovingReplicas";
 
-/// What a pass concludes about a resource that owns its topic.
+/// The result of reconciling a resource that owns its topic.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Verdict {
     pub(super) outlook: Outlook,
-    /// `None` where there is no such topic.
+    /// `None` if the topic does not exist.
     observed: Option<ObservedTopic>,
     /// Whether the spec's configuration is on the topic now.
     configured: bool,
-    /// Kafka deletes no topics (`delete.topic.enable=false`).
+    /// True if Kafka rejected the deletion because of `delete.topic.enable=false`.
     pub(super) is_kept: bool,
 }
 
 impl Verdict {
-    /// Whether it is worth another try soon. Replicas move by themselves.
+    /// Returns true if the reconcile should be retried soon. A running reassignment needs no retry.
     pub(super) fn is_tried_again(&self) -> bool {
         match &self.outlook {
             Outlook::Failing { .. } => true,
@@ -35,89 +35,89 @@ impl Verdict {
         }
     }
 
-    /// Whether the owner's topic is not there, and that is no error.
+    /// Returns true if the owner's topic is known not to exist. A failed lookup does not count.
     pub(super) fn is_gone(&self, owner: &Owner) -> bool {
         match &self.observed {
-            Some(there) => !owner.owns(there),
+            Some(existing) => !owner.owns(existing),
             None => !self.outlook.is_failing(),
         }
     }
 }
 
-/// What a pass did about a topic.
+/// The change that a reconcile attempted for a topic.
 #[derive(Debug, Default)]
 pub(super) struct Tried<'a> {
-    /// Kafka's answer, where something was asked of it.
+    /// Kafka's response, if a request was sent.
     pub(super) outcome: Option<&'a Result<(), Refused>>,
-    /// Why nothing was asked.
+    /// The reason why no request was sent.
     pub(super) refusal: Option<Refusal>,
 }
 
-/// `topic` is what Kafka has after all that was tried.
+/// Determines the outcome for a resource. `topic` is the state in Kafka after the attempted changes.
 pub(super) fn judge(
     owner: &Owner,
     topic: Option<Result<Option<ObservedTopic>, Refused>>,
-    tried: Tried<'_>,
+    attempt: Tried<'_>,
 ) -> Verdict {
     let observed = match topic.transpose() {
         Ok(observed) => observed.flatten(),
-        Err(refused) => {
-            let outlook = Outlook::failing("DescribeFailed", refused.to_string());
-            return Verdict { outlook, observed: None, configured: false, is_kept: false };
+        Err(kafka_error) => {
+            let health = Outlook::failing("DescribeFailed", kafka_error.to_string());
+            return Verdict { outlook: health, observed: None, configured: false, is_kept: false };
         }
     };
-    let is_kept = tried
+    let is_kept = attempt
         .outcome
         .is_some_and(|it| matches!(it, Err(error) if error.code == ErrorCode::TopicDeletionDisabled));
-    let outlook = match (tried.refusal, tried.outcome) {
-        (Some(refusal), _) if refusal.passes() => Outlook::progressing(refusal.reason(), refusal.to_string()),
-        (Some(refusal), _) => Outlook::refused(refusal.reason(), refusal.to_string()),
+    let health = match (attempt.refusal, attempt.outcome) {
+        (Some(rejection), _) if rejection.passes() => Outlook::progressing(rejection.reason(), rejection.to_string()),
+        (Some(rejection), _) => Outlook::refused(rejection.reason(), rejection.to_string()),
         (None, Some(Err(error))) if error.code.retriable() => {
             Outlook::failing("ChangeFailed", error.to_string())
         }
         (None, Some(Err(error))) => {
-            let refusal = Refusal::RefusedByKafka { message: error.to_string() };
-            Outlook::refused(refusal.reason(), refusal.to_string())
+            let rejection = Refusal::RefusedByKafka { message: error.to_string() };
+            Outlook::refused(rejection.reason(), rejection.to_string())
         }
         (None, _) => progress(owner, observed.as_ref()),
     };
-    let is_moving = matches!(&outlook, Outlook::Progressing { reason, .. } if *reason == MOVING);
-    let configured = is_moving || matches!(outlook, Outlook::Ready { .. } | Outlook::ReadyBut { .. });
-    Verdict { outlook, observed, configured, is_kept }
+    let is_moving = matches!(&health, Outlook::Progressing { reason, .. } if *reason == MOVING);
+    let configured = is_moving || matches!(health, Outlook::Ready { .. } | Outlook::ReadyBut { .. });
+    Verdict { outlook: health, observed, configured, is_kept }
 }
 
 fn progress(owner: &Owner, observed: Option<&ObservedTopic>) -> Outlook {
-    let Some(there) = observed else {
+    let Some(existing) = observed else {
         return Outlook::progressing("Creating", "the topic is not visible yet");
     };
     if owner.is_going() {
         return Outlook::progressing("Deleting", "the topic is being deleted");
     }
-    let Ok(wanted) = &owner.wanted else { return ready(there) };
-    let has = there.partition_count();
-    if has < wanted.partitions {
-        let message = format!("the topic has {has} of {} partitions", wanted.partitions);
+    let Ok(desired) = &owner.wanted else { return ready(existing) };
+    let has = existing.partition_count();
+    if has < desired.partitions {
+        let message = format!("the topic has {has} of {} partitions", desired.partitions);
         return Outlook::progressing("Growing", message);
     }
-    let wants = wanted.replication_factor.and_then(|wants| usize::try_from(wants).ok());
-    match wants.filter(|wants| there.settled(*wants) < there.partitions.len()) {
+    let wants = desired.replication_factor.and_then(|wants| usize::try_from(wants).ok());
+    match wants.filter(|wants| existing.settled(*wants) < existing.partitions.len()) {
         Some(wants) => {
-            let (done, all) = (there.settled(wants), there.partitions.len());
+            let (done, all) = (existing.settled(wants), existing.partitions.len());
             Outlook::progressing(MOVING, format!("{done} of {all} partitions have {wants} replicas"))
         }
-        None => ready(there),
+        None => ready(existing),
     }
 }
 
-/// Ready, and not without saying so when a record is acknowledged by fewer brokers than the configuration asks for.
-fn ready(there: &ObservedTopic) -> Outlook {
-    let message = format!("the topic has {}", partitions(there.partition_count()));
-    let has = there.replication_factor();
-    match there.min_in_sync.and_then(|wants| i32::try_from(wants).ok()) {
+/// Returns the ready state, with a warning if the replication factor is below `min.insync.replicas`.
+fn ready(existing: &ObservedTopic) -> Outlook {
+    let message = format!("the topic has {}", partitions(existing.partition_count()));
+    let has = existing.replication_factor();
+    match existing.min_in_sync.and_then(|wants| i32::try_from(wants).ok()) {
         Some(wants) if has < wants => Outlook::ReadyBut {
             message,
             reason: "BelowMinInSync",
-            concern: format!("each partition has {has} replicas, min.insync.replicas asks for {wants}"),
+            concern: format!("each partition has {has} replicas, but min.insync.replicas is {wants}"),
         },
         _ => Outlook::Ready { message },
     }
@@ -127,11 +127,11 @@ fn partitions(count: i32) -> String {
     if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
 }
 
-/// The status that also names the keys which the resource is about to set for the first time, if there are any. They may
-/// be set whatever becomes of the pass.
+/// Returns the status with the config keys that the resource is about to set for the first time, or `None` if there are none.
+/// They are recorded first, because they may get set even if the reconcile then fails.
 pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
-    let wanted = owner.wanted.as_ref().ok()?;
-    let new: Vec<_> = wanted.config.keys().filter(|key| !owner.applied().contains(key)).cloned().collect();
+    let desired = owner.wanted.as_ref().ok()?;
+    let new: Vec<_> = desired.config.keys().filter(|key| !owner.applied().contains(key)).cloned().collect();
     if new.is_empty() {
         return None;
     }
@@ -140,19 +140,19 @@ pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
     Some(status)
 }
 
-/// The status that tells a verdict.
-pub(super) fn status(topic: &KafkaTopic, verdict: Verdict, now: Timestamp) -> TopicStatus {
+/// Builds the status from the outcome of a reconcile.
+pub(super) fn status(topic: &KafkaTopic, topic_outcome: Verdict, now: Timestamp) -> TopicStatus {
     let before = topic.status.clone().unwrap_or_default();
     let generation = topic.metadata.generation;
-    let observed = verdict.observed.as_ref();
-    let (topic_id, config_keys) = if verdict.configured {
+    let observed = topic_outcome.observed.as_ref();
+    let (topic_id, config_keys) = if topic_outcome.configured {
         (observed.map(|topic| topic.id.clone()), topic.spec.config.keys().cloned().collect())
     } else {
         (before.topic_id, before.config_keys)
     };
     TopicStatus {
         observed_generation: generation,
-        conditions: verdict.outlook.conditions(&before.conditions, generation, now),
+        conditions: topic_outcome.outlook.conditions(&before.conditions, generation, now),
         topic_name: Some(topic.topic()),
         topic_id,
         partitions: observed.map(ObservedTopic::partition_count),
@@ -178,8 +178,8 @@ mod tests {
         let mut resource = KafkaTopic::new("orders", serde_json::from_value(spec).unwrap());
         let status = json!({"configKeys": ["flush.ms"], "topicId": "old"});
         resource.status = serde_json::from_value(status).unwrap();
-        let refusal = Refusal::InvalidConfig { key: "unused".to_owned() };
-        Owner { name: "orders".to_owned(), resource: Arc::new(resource), wanted: Err(refusal) }
+        let rejection = Refusal::InvalidConfig { key: "unused".to_owned() };
+        Owner { name: "orders".to_owned(), resource: Arc::new(resource), wanted: Err(rejection) }
     }
 
     fn wanted(partitions: i32, keys: &[&str]) -> ValidatedTopic {
@@ -205,9 +205,9 @@ mod tests {
 
     #[test]
     fn a_topic_as_wanted_is_ready_and_its_keys_are_remembered() {
-        let verdict = judge(&owner(), there(3), Tried::default());
-        assert_eq!(verdict.outlook, Outlook::Ready { message: "the topic has 3 partitions".to_owned() });
-        let status = status(&owner().resource, verdict, Timestamp::UNIX_EPOCH);
+        let topic_outcome = judge(&owner(), there(3), Tried::default());
+        assert_eq!(topic_outcome.outlook, Outlook::Ready { message: "the topic has 3 partitions".to_owned() });
+        let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         assert_eq!((status.partitions, status.replication_factor), (Some(3), Some(1)));
         assert_eq!(
             (status.topic_id.as_deref(), status.config_keys),
@@ -218,26 +218,26 @@ mod tests {
     #[test]
     fn a_refusal_by_kafka_waits_for_a_change_and_an_error_of_the_moment_does_not() {
         let outcome = refused(ErrorCode::InvalidConfig);
-        let verdict = judge(&owner(), there(3), Tried { outcome: Some(&outcome), refusal: None });
+        let topic_outcome = judge(&owner(), there(3), Tried { outcome: Some(&outcome), refusal: None });
         let message = "Kafka refuses it: INVALID_CONFIG: because";
-        assert_eq!(verdict.outlook, Outlook::refused("RefusedByKafka", message));
-        let status = status(&owner().resource, verdict, Timestamp::UNIX_EPOCH);
-        assert_eq!(status.config_keys, ["flush.ms"], "what was set before is still to be taken back");
-        assert_eq!(status.topic_id.as_deref(), Some("old"), "the one that is there was never as wanted");
+        assert_eq!(topic_outcome.outlook, Outlook::refused("RefusedByKafka", message));
+        let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
+        assert_eq!(status.config_keys, ["flush.ms"], "keys that were set before must still be reset");
+        assert_eq!(status.topic_id.as_deref(), Some("old"), "the existing topic never matched the spec");
 
         let outcome = refused(ErrorCode::NotController);
-        let verdict = judge(&owner(), there(3), Tried { outcome: Some(&outcome), refusal: None });
-        assert_eq!(verdict.outlook, Outlook::failing("ChangeFailed", "NOT_CONTROLLER: because"));
+        let topic_outcome = judge(&owner(), there(3), Tried { outcome: Some(&outcome), refusal: None });
+        assert_eq!(topic_outcome.outlook, Outlook::failing("ChangeFailed", "NOT_CONTROLLER: because"));
     }
 
     #[test]
     fn keys_are_noted_before_they_are_set() {
         let mut owner = owner();
-        assert_eq!(with_new_keys(&owner), None, "nothing is set for a refused spec");
+        assert_eq!(with_new_keys(&owner), None, "nothing is set for a rejected spec");
         owner.wanted = Ok(wanted(3, &["flush.ms", "retention.ms"]));
-        let noted = with_new_keys(&owner).unwrap();
-        assert_eq!(noted.config_keys, ["flush.ms", "retention.ms"]);
-        assert_eq!(noted.topic_id.as_deref(), Some("old"), "the rest stays");
+        let recorded = with_new_keys(&owner).unwrap();
+        assert_eq!(recorded.config_keys, ["flush.ms", "retention.ms"]);
+        assert_eq!(recorded.topic_id.as_deref(), Some("old"), "the rest stays");
         owner.wanted = Ok(wanted(3, &["flush.ms"]));
         assert_eq!(with_new_keys(&owner), None);
     }
@@ -245,8 +245,8 @@ mod tests {
     #[test]
     fn a_topic_that_cannot_be_described_is_not_gone() {
         let unknown = Refused { code: ErrorCode::LeaderNotAvailable, message: None };
-        let verdict = judge(&owner(), Some(Err(unknown)), Tried::default());
-        assert!(!verdict.is_gone(&owner()));
+        let topic_outcome = judge(&owner(), Some(Err(unknown)), Tried::default());
+        assert!(!topic_outcome.is_gone(&owner()));
         assert!(judge(&owner(), Some(Ok(None)), Tried::default()).is_gone(&owner()));
     }
 
@@ -257,12 +257,12 @@ mod tests {
             let Some(Ok(Some(mut topic))) = there(partitions) else { unreachable!() };
             topic.id = id.to_owned();
             owner.wanted = Ok(ValidatedTopic { replication_factor: None, ..wants });
-            let verdict = judge(&owner, Some(Ok(Some(topic))), Tried::default());
-            !verdict.is_gone(&owner)
+            let topic_outcome = judge(&owner, Some(Ok(Some(topic))), Tried::default());
+            !topic_outcome.is_gone(&owner)
         };
-        assert!(belongs("old", 12, wanted(3, &[])), "noted once, whatever became of it");
-        assert!(belongs("id", 3, wanted(3, &[])), "made a moment ago");
-        assert!(!belongs("id", 12, wanted(3, &[])), "never could be as wanted");
+        assert!(belongs("old", 12, wanted(3, &[])), "a recorded topic is owned even if it no longer matches");
+        assert!(belongs("id", 3, wanted(3, &[])), "a matching topic is owned before it is recorded");
+        assert!(!belongs("id", 12, wanted(3, &[])), "a topic with too many partitions can never match");
         assert!(!belongs("id", 2, wanted(3, &[])));
         assert!(!belongs("id", 3, wanted(3, &["retention.ms"])));
     }
@@ -271,8 +271,8 @@ mod tests {
     fn fewer_replicas_than_must_be_in_sync_are_ready_and_degraded() {
         let Some(Ok(Some(mut topic))) = there(3) else { unreachable!() };
         topic.min_in_sync = Some(2);
-        let verdict = judge(&owner(), Some(Ok(Some(topic))), Tried::default());
-        let status = status(&owner().resource, verdict, Timestamp::UNIX_EPOCH);
+        let topic_outcome = judge(&owner(), Some(Ok(Some(topic))), Tried::default());
+        let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         let degraded = crate::conditions::find(&status.conditions, "Degraded").unwrap();
         assert_eq!((degraded.status.as_str(), degraded.reason.as_str()), ("True", "BelowMinInSync"));
         assert_eq!(degraded.message, "each partition has 1 replicas, min.insync.replicas asks for 2");
@@ -297,11 +297,11 @@ mod tests {
             let topic = ObservedTopic { partitions: partitions.to_vec(), ..Default::default() };
             judge(&owner, Some(Ok(Some(topic))), Tried::default())
         };
-        let verdict = judged(&[grown.clone(), growing.clone()]);
+        let topic_outcome = judged(&[grown.clone(), growing.clone()]);
         let message = "1 of 2 partitions have 3 replicas";
-        assert_eq!(verdict.outlook, Outlook::progressing("MovingReplicas", message));
-        assert!(!verdict.is_tried_again(), "the replicas move by themselves");
-        let status = status(&owner.resource, verdict, Timestamp::UNIX_EPOCH);
+        assert_eq!(topic_outcome.outlook, Outlook::progressing("MovingReplicas", message));
+        assert!(!topic_outcome.is_tried_again(), "the replicas move by themselves");
+        let status = status(&owner.resource, topic_outcome, Timestamp::UNIX_EPOCH);
         assert_eq!((status.replication_factor, status.partitions_moving), (Some(1), 1));
         assert!(matches!(judged(&[grown, moving]).outlook, Outlook::Ready { .. }));
     }

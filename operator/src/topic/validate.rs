@@ -1,8 +1,8 @@
-//! Which resource speaks for which topic, and whether what it says can be done. Pure.
+//! Decides which resource owns each topic, and validates its spec. This module does no I/O.
 //!
-//! The older of two resources for one topic owns it, unless it goes: then the other takes the topic over, with its records.
-//! Among resources of the same second (the API server's clock has no finer one) the owner is the one which already has the
-//! topic, then the first by namespace and name.
+//! If two resources name the same topic, the older one owns it. If that one is being deleted, the other takes over the topic with
+//! its records. Creation timestamps have a resolution of one second. In a tie, the owner is the resource that already has the
+//! topic, and then the first by namespace and name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,31 +14,31 @@ use thiserror::Error;
 use crate::crd::{DeletionPolicy, KafkaCluster, KafkaTopic};
 use crate::names::ClusterKey;
 
-/// Topics of Kafka itself.
+/// Kafka's internal topics.
 const INTERNAL_TOPICS: [&str; 4] =
     ["__cluster_metadata", "__consumer_offsets", "__share_group_state", "__transaction_state"];
-/// Set by reassignments while they run; never put back.
+/// Suffix of the config keys that are set during reassignments. The topic reconciler never resets them.
 const REASSIGNMENT_SUFFIX: &str = ".throttled.replicas";
-/// Replicas of a topic whose spec says nothing, where there are that many brokers.
+/// Replication factor if the spec sets none. It is capped at the number of brokers.
 const DEFAULT_REPLICATION_FACTOR: i32 = 3;
 
-/// A topic as its resource wants it.
+/// The desired state of a topic.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ValidatedTopic {
     pub(crate) name: String,
     pub(crate) partitions: i32,
-    /// What the spec says; `None` accepts what an existing topic has.
+    /// The replication factor in the spec. `None` accepts that of an existing topic.
     pub(crate) replication_factor: Option<i32>,
-    /// What a new topic gets.
+    /// The replication factor for creating the topic.
     pub(crate) initial_replication_factor: i32,
     pub(crate) config: BTreeMap<String, String>,
 }
 
-/// Why a topic is not as its resource wants it. The variant's name is the reason in conditions, Events and metrics.
+/// The reason why a topic's spec cannot be applied. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Refusal {
     #[error(
-        "{0:?} is no name for a topic: 1 to 249 letters, digits, '.', '_' and '-', and neither '.' nor '..'"
+        "{0:?} is not a valid topic name: use 1 to 249 letters, digits, '.', '_' and '-', and neither '.' nor '..'"
     )]
     InvalidName(String),
     #[error("{0} is an internal topic of Kafka")]
@@ -49,19 +49,19 @@ pub(crate) enum Refusal {
     TopicClaimed { topic: String, owner: String },
     #[error("partitions can grow but never shrink: the topic has {has}, the spec asks for {wants}")]
     PartitionDecrease { has: i32, wants: i32 },
-    #[error("replicationFactor: {wants} needs as many brokers, the cluster has {brokers}")]
+    #[error("replicationFactor: {wants} needs as many brokers, but the cluster has {brokers}")]
     NotEnoughBrokers { wants: i32, brokers: i32 },
     #[error(
-        "replicationFactor: the topic has {has}, the spec asks for {wants}; one broker has nowhere to move replicas"
+        "replicationFactor: the topic has {has}, the spec asks for {wants}; a single broker cannot move replicas"
     )]
     ReplicationFactorChange { has: i32, wants: i32 },
-    #[error("replicationFactor: {wants} needs as many brokers, {active} take part now")]
+    #[error("replicationFactor: {wants} needs as many brokers, but only {active} are available")]
     BrokersAway { wants: i32, active: usize },
-    #[error("config: {0} is set by reassignments alone")]
+    #[error("config: {0} is reserved for reassignments")]
     OperatorOwnedKey(String),
-    #[error("config: {key}: a value is text of at most {STRING_BYTES_MAX} bytes, a number or a flag")]
+    #[error("config: {key}: the value must be a number, a boolean or a string of at most {STRING_BYTES_MAX} bytes")]
     InvalidConfig { key: String },
-    #[error("Kafka refuses it: {message}")]
+    #[error("Kafka rejected the change: {message}")]
     RefusedByKafka { message: String },
 }
 
@@ -84,24 +84,24 @@ impl Refusal {
 }
 
 impl Refusal {
-    /// Whether it goes away without a change of the spec.
+    /// Returns true if the problem can resolve without a change to the spec.
     pub(crate) fn passes(&self) -> bool {
         matches!(self, Self::BrokersAway { .. })
     }
 }
 
-/// What a resource is to the topic that it names.
+/// Whether a resource owns the topic that it names.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Standing {
-    /// The cluster is gone or going: there is nothing to own.
+    /// The cluster does not exist or is being deleted.
     Orphan,
-    /// It has no say in the topic.
+    /// The resource may not manage the topic.
     Stranger(Refusal),
-    /// It owns the topic, whether or not what it wants can be done.
+    /// The resource owns the topic, whether or not its spec is valid.
     Owner(Result<ValidatedTopic, Refusal>),
 }
 
-/// The standing of each of `topics`, all of which name the cluster `key`.
+/// Returns the ownership of each of `topics`, which all refer to the cluster `key`.
 pub(crate) fn standings(
     key: &ClusterKey,
     cluster: Option<&KafkaCluster>,
@@ -117,14 +117,14 @@ pub(crate) fn standings(
             *owner = topic;
         }
     }
-    let standing = |topic: &Arc<KafkaTopic>| match may_own(key, cluster, topic) {
-        Err(refusal) => Standing::Stranger(refusal),
+    let ownership = |topic: &Arc<KafkaTopic>| match may_own(key, cluster, topic) {
+        Err(rejection) => Standing::Stranger(rejection),
         Ok(()) => match owners.get(&topic.topic()) {
             Some(owner) if owner.metadata.uid != topic.metadata.uid => Standing::Stranger(claimed(owner)),
             _ => Standing::Owner(validate(topic, cluster.brokers())),
         },
     };
-    topics.iter().map(standing).collect()
+    topics.iter().map(ownership).collect()
 }
 
 fn may_own(key: &ClusterKey, cluster: &KafkaCluster, topic: &KafkaTopic) -> Result<(), Refusal> {
@@ -144,12 +144,12 @@ fn may_own(key: &ClusterKey, cluster: &KafkaCluster, topic: &KafkaTopic) -> Resu
     Ok(())
 }
 
-/// Smaller is older; those that go come last.
+/// Returns the sort key for ownership: older resources come first, and terminating ones last.
 fn seniority(topic: &KafkaTopic) -> impl Ord + use<> {
-    let is_going = topic.metadata.deletion_timestamp.is_some();
+    let is_terminating = topic.metadata.deletion_timestamp.is_some();
     let has_topic = topic.status.as_ref().is_some_and(|status| status.topic_id.is_some());
     let created = topic.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    (is_going, created, !has_topic, topic.namespace(), topic.name_any())
+    (is_terminating, created, !has_topic, topic.namespace(), topic.name_any())
 }
 
 fn claimed(owner: &KafkaTopic) -> Refusal {
@@ -180,7 +180,7 @@ fn validate(topic: &KafkaTopic, brokers: i32) -> Result<ValidatedTopic, Refusal>
     })
 }
 
-/// Whether the resource wants the topic deleted with it.
+/// Returns true if the deletion policy deletes the topic with its resource.
 pub(crate) fn deletes(topic: &KafkaTopic) -> bool {
     topic.spec.deletion_policy == DeletionPolicy::Delete
 }

@@ -1,4 +1,5 @@
-//! Rules of access control, one operation each: what a manifest lists together, and Kafka keeps apart. Pure.
+//! Converts between the ACLs of a manifest, which list several operations, and Kafka's ACLs, which have one operation each. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +7,10 @@ use milena_client::admin::AccessRule;
 
 use crate::crd::{Acl, AclOperation, AclPatternType, AclResource, AclResourceType, AclType};
 
-/// The name that the cluster has as a resource.
+/// The fixed name of the cluster resource.
 const CLUSTER: &str = "kafka-cluster";
 
-/// What a user may do with a resource, or may not.
+/// An ACL with a single operation and without a principal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rule {
     kind: AclType,
@@ -18,24 +19,24 @@ pub(crate) struct Rule {
     operation: AclOperation,
 }
 
-/// The rules of a list, each in one form alone.
+/// Expands `acls` to one normalised entry per operation.
 pub(super) fn rules(acls: &[Acl]) -> BTreeSet<Rule> {
     let each = |acl: &Acl| {
         let (kind, mut resource, host) = (acl.kind, acl.resource.clone(), acl.host.clone());
         if resource.kind == AclResourceType::Cluster {
             resource = AclResource { kind: AclResourceType::Cluster, ..AclResource::default() };
         }
-        let of = move |operation| Rule { kind, resource: resource.clone(), host: host.clone(), operation };
-        acl.operations.clone().into_iter().map(of)
+        let entry_for = move |operation| Rule { kind, resource: resource.clone(), host: host.clone(), operation };
+        acl.operations.clone().into_iter().map(entry_for)
     };
     acls.iter().flat_map(each).collect()
 }
 
-/// The shortest list of them.
-pub(super) fn acls(rules: &BTreeSet<Rule>) -> Vec<Acl> {
-    let mut together: BTreeMap<_, Vec<AclOperation>> = BTreeMap::new();
-    for rule in rules {
-        together.entry((rule.kind, &rule.resource, &rule.host)).or_default().push(rule.operation);
+/// Groups entries that differ only in their operation into one ACL.
+pub(super) fn acls(entries: &BTreeSet<Rule>) -> Vec<Acl> {
+    let mut grouped: BTreeMap<_, Vec<AclOperation>> = BTreeMap::new();
+    for entry in entries {
+        grouped.entry((entry.kind, &entry.resource, &entry.host)).or_default().push(entry.operation);
     }
     let acl = |((kind, resource, host), operations): ((AclType, &AclResource, &String), _)| Acl {
         kind,
@@ -43,11 +44,11 @@ pub(super) fn acls(rules: &BTreeSet<Rule>) -> Vec<Acl> {
         host: host.clone(),
         operations,
     };
-    together.into_iter().map(acl).collect()
+    grouped.into_iter().map(acl).collect()
 }
 
 impl Rule {
-    /// The rule as Kafka has it for `principal`.
+    /// Returns the Kafka ACL of this entry for `principal`.
     pub(super) fn of(&self, principal: &str) -> AccessRule {
         let (name, pattern) = match self.resource.kind {
             AclResourceType::Cluster => (CLUSTER, AclPatternType::Literal),

@@ -1,4 +1,4 @@
-//! Carries out what was planned: a request of each kind for all users of a cluster together.
+//! Executes the planned user changes, with one request per kind of change for all users of a cluster.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use milena_protocol::ErrorCode;
 use super::plan::Plan;
 use super::validate::principal;
 
-/// What shall be done to the users of a cluster, sorted by kind of change.
+/// The planned changes to the users of a cluster, grouped by kind.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     passwords: BTreeMap<String, PasswordChange>,
@@ -18,7 +18,7 @@ pub(super) struct Batch {
     quotas: BTreeMap<String, BTreeMap<String, Option<f64>>>,
 }
 
-/// What was refused, by principal.
+/// The first error that Kafka returned for each principal.
 pub(super) type Refusals = BTreeMap<String, Refused>;
 
 impl Batch {
@@ -31,50 +31,51 @@ impl Batch {
         }
     }
 
-    /// Sends it. New rules come before old ones go, so that nobody is refused in between what both allow.
+    /// Sends the requests. New ACLs are created before old ones are deleted, so that an operation that both allow is never denied
+    /// in between.
     pub(super) async fn run(self, admin: &Admin) -> Result<Refusals, ClientError> {
-        let mut refusals = Refusals::new();
-        let of_name = |(name, result): (String, _)| (principal(&name), result);
+        let mut rejections = Refusals::new();
+        let with_principal = |(name, result): (String, _)| (principal(&name), result);
         if !self.create.is_empty() {
             let results = admin.create_access_rules(&self.create).await?;
-            collect(&mut refusals, "a rule is made", by_principal(&self.create, results));
+            collect(&mut rejections, "created ACL", by_principal(&self.create, results));
         }
         if !self.passwords.is_empty() {
             let results = admin.alter_passwords(&self.passwords).await?;
-            collect(&mut refusals, "the password is changed", results.into_iter().map(of_name));
+            collect(&mut rejections, "changed password", results.into_iter().map(with_principal));
         }
         if !self.delete.is_empty() {
             let results = admin.delete_access_rules(&self.delete).await?;
-            collect(&mut refusals, "a rule is removed", by_principal(&self.delete, results));
+            collect(&mut rejections, "deleted ACL", by_principal(&self.delete, results));
         }
         if !self.quotas.is_empty() {
             let results = admin.alter_user_quotas(&self.quotas).await?;
-            collect(&mut refusals, "quotas are changed", results.into_iter().map(of_name));
+            collect(&mut rejections, "changed quotas", results.into_iter().map(with_principal));
         }
-        Ok(refusals)
+        Ok(rejections)
     }
 }
 
 fn by_principal(
-    rules: &[AccessRule],
+    entries: &[AccessRule],
     results: Vec<Result<(), Refused>>,
 ) -> impl Iterator<Item = (String, Result<(), Refused>)> {
-    rules.iter().map(|rule| rule.principal.to_string()).zip(results)
+    entries.iter().map(|entry| entry.principal.to_string()).zip(results)
 }
 
-/// Keeps the first refusal of each principal.
+/// Logs the results, and keeps the first rejection for each principal.
 fn collect(
-    refusals: &mut Refusals,
+    rejections: &mut Refusals,
     change: &str,
     results: impl Iterator<Item = (String, Result<(), Refused>)>,
 ) {
     for (principal, result) in results {
         match result {
-            // What was to go is gone.
-            Err(refused) if refused.code == ErrorCode::ResourceNotFound => {}
-            Err(refused) => {
-                tracing::warn!(principal, error = %refused, "Kafka refused a change");
-                refusals.entry(principal).or_insert(refused);
+            // The item to delete is already gone.
+            Err(kafka_error) if kafka_error.code == ErrorCode::ResourceNotFound => {}
+            Err(kafka_error) => {
+                tracing::warn!(principal, error = %kafka_error, "Kafka rejected a user change");
+                rejections.entry(principal).or_insert(kafka_error);
             }
             Ok(()) => tracing::info!(principal, "{change}"),
         }

@@ -1,4 +1,4 @@
-//! The certificate of a user, as PEM and as the key store that Java clients want, and when it is time for another one.
+//! Issues and renews user certificates. Each is stored as PEM, and as a PKCS12 key store for Java clients.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -19,10 +19,10 @@ const CERTIFICATE: &str = "user.crt";
 const KEY: &str = "user.key";
 const STORE: &str = "user.p12";
 const STORE_PASSWORD: &str = "user.password";
-/// What a Secret with a certificate has beside what verifies the brokers.
+/// The keys of a certificate Secret, apart from the CA certificate.
 pub(super) const KEYS: [&str; 4] = [CERTIFICATE, KEY, STORE, STORE_PASSWORD];
 
-/// How long a certificate is valid, and how long before its end it is replaced.
+/// The validity of a certificate, and how long before its expiry it is renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Validity {
     pub(super) days: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// Whether it is time to replace a certificate, and the authority, which ends at `end`, can sign one that is valid for longer.
+    /// Returns true if the certificate must be renewed and the CA, which expires at `end`, can sign one that expires later.
     fn is_due(self, expires: Timestamp, end: Timestamp, now: Timestamp) -> bool {
         let days = |count: u32| SignedDuration::from_hours(24 * i64::from(count));
         let later = |count| now.saturating_add(days(count)).unwrap_or(Timestamp::MAX);
@@ -38,58 +38,58 @@ impl Validity {
     }
 }
 
-/// Sees to it that clients find a certificate. `followed` is what the status says of their Secret.
+/// Makes sure that the user's Secret has a valid certificate. `applied` is the Secret version recorded in the status.
 pub(super) async fn show(
     operator: &Operator,
     user: &KafkaUser,
-    (validity, followed): (Validity, Option<Held>),
+    (validity, applied): (Validity, Option<Held>),
     issuer: &Issuer,
 ) -> Result<Held, SecretError> {
-    let authority = issuer.authority.as_ref().map_err(Clone::clone)?;
+    let ca = issuer.authority.as_ref().map_err(Clone::clone)?;
     let now = Timestamp::now();
     let version = |own: &str| format!("{own}/{}", issuer.version);
     let cached = secret::cached_version(operator, user)?.map(|own| version(&own));
-    let is_current = |held: &Held| {
-        let is_valid = |expires| !validity.is_due(expires, authority.not_after(), now);
-        Some(&held.version) == cached.as_ref() && held.expires.is_some_and(is_valid)
+    let is_current = |secret_state: &Held| {
+        let is_valid = |expires| !validity.is_due(expires, ca.not_after(), now);
+        Some(&secret_state.version) == cached.as_ref() && secret_state.expires.is_some_and(is_valid)
     };
-    if let Some(held) = followed.filter(is_current) {
-        return Ok(held);
+    if let Some(secret_state) = applied.filter(is_current) {
+        return Ok(secret_state);
     }
     let api = secret::api(operator, user);
     let own = secret::read_own(&api, user).await?;
     let present = own.as_ref().and_then(|own| own.data.as_ref());
-    let (mut data, expires) = match present.and_then(|data| kept(data, authority, validity, now)) {
-        Some(kept) => kept,
+    let (mut data, expires) = match present.and_then(|data| kept(data, ca, validity, now)) {
+        Some(reusable) => reusable,
         None => {
             let name = user.name_any();
-            let issued = authority.issue_to_user(&name, now, validity.days);
+            let issued = ca.issue_to_user(&name, now, validity.days);
             let issued = issued.map_err(|error| Refusal::NotIssued { message: error.to_string() })?;
             let expires = issued.not_after;
-            // The password of the key store is hashed, which takes milliseconds.
+            // Hashing the key store's password takes several milliseconds, so run it on a blocking thread.
             let data = tokio::task::spawn_blocking(move || new(&name, &issued)).await;
             (data.expect("making a key store does not panic")?, expires)
         }
     };
-    let trusted = issuer.trusted.as_deref().unwrap_or_else(|| authority.certificate());
+    let trusted = issuer.trusted.as_deref().unwrap_or_else(|| ca.certificate());
     data.insert(TRUSTED.to_owned(), ByteString(trusted.as_bytes().to_vec()));
     let own = secret::write(&api, user, own, data).await?;
     Ok(Held { version: version(&own), expires: Some(expires) })
 }
 
-/// The certificate that clients have, and when it expires, if it is good for longer.
+/// Returns the existing certificate data and its expiry time, unless the certificate must be replaced.
 fn kept(
     present: &Data,
-    authority: &Authority,
+    ca: &Authority,
     validity: Validity,
     now: Timestamp,
 ) -> Option<(Data, Timestamp)> {
-    let kept = KEYS.map(|key| Some((key.to_owned(), present.get(key)?.clone())));
-    let kept = kept.into_iter().collect::<Option<Data>>()?;
-    let certificate = Certificate::read(std::str::from_utf8(&kept[CERTIFICATE].0).ok()?)?;
+    let entries = KEYS.map(|key| Some((key.to_owned(), present.get(key)?.clone())));
+    let entries = entries.into_iter().collect::<Option<Data>>()?;
+    let certificate = Certificate::read(std::str::from_utf8(&entries[CERTIFICATE].0).ok()?)?;
     let is_good =
-        certificate.is_of(authority) && !validity.is_due(certificate.not_after, authority.not_after(), now);
-    is_good.then_some((kept, certificate.not_after))
+        certificate.is_of(ca) && !validity.is_due(certificate.not_after, ca.not_after(), now);
+    is_good.then_some((entries, certificate.not_after))
 }
 
 fn new(name: &str, issued: &Issued) -> Result<Data, Refusal> {
@@ -97,7 +97,7 @@ fn new(name: &str, issued: &Issued) -> Result<Data, Refusal> {
     let password = Uuid::new_v4().simple().to_string();
     let store = store(name, issued, &password);
     let store =
-        store.ok_or_else(|| Refusal::NotIssued { message: "the key store was not made".to_owned() })?;
+        store.ok_or_else(|| Refusal::NotIssued { message: "cannot create the key store".to_owned() })?;
     let text = |text: &str| text.as_bytes().to_vec();
     let all = [
         (CERTIFICATE, text(&issued.certificate)),
@@ -108,7 +108,7 @@ fn new(name: &str, issued: &Issued) -> Result<Data, Refusal> {
     Ok(all.map(|(key, value)| (key.to_owned(), ByteString(value))).into())
 }
 
-/// Key and certificate as PKCS12.
+/// Encodes the key and certificate as a PKCS12 key store.
 fn store(name: &str, issued: &Issued, password: &str) -> Option<Vec<u8>> {
     let certificate = Pem::iter_from_buffer(issued.certificate.as_bytes()).next()?.ok()?.contents;
     let certificate = p12_keystore::Certificate::from_der(&certificate).ok()?;
@@ -136,7 +136,7 @@ mod tests {
             (30, 100, 19, false),
             (30, 100, 20, true),
             (30, 100, 40, true),
-            // The authority ends with it: another one would be valid no longer.
+            // The CA expires at the same time, so a new certificate would not be valid for longer.
             (30, 30, 25, false),
             (30, 31, 25, true),
         ] {
@@ -146,17 +146,17 @@ mod tests {
 
     #[test]
     fn what_clients_have_is_kept_while_it_is_good() {
-        let authority = Authority::new("demo", at(0), 100).unwrap();
-        let issued = authority.issue_to_user("alice", at(0), 30).unwrap();
+        let ca = Authority::new("demo", at(0), 100).unwrap();
+        let issued = ca.issue_to_user("alice", at(0), 30).unwrap();
         let data = new("alice", &issued).unwrap();
-        assert_eq!(kept(&data, &authority, VALIDITY, at(5)), Some((data.clone(), at(30))));
-        assert_eq!(kept(&data, &authority, VALIDITY, at(21)), None, "it is time");
+        assert_eq!(kept(&data, &ca, VALIDITY, at(5)), Some((data.clone(), at(30))));
+        assert_eq!(kept(&data, &ca, VALIDITY, at(21)), None, "renewal is due");
         let next = Authority::new("demo", at(0), 100).unwrap();
-        assert_eq!(kept(&data, &next, VALIDITY, at(5)), None, "the authority is another one");
+        assert_eq!(kept(&data, &next, VALIDITY, at(5)), None, "the CA has changed");
         for key in KEYS {
             let mut data = data.clone();
             data.remove(key);
-            assert_eq!(kept(&data, &authority, VALIDITY, at(5)), None, "without {key}");
+            assert_eq!(kept(&data, &ca, VALIDITY, at(5)), None, "without {key}");
         }
     }
 

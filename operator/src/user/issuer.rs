@@ -1,4 +1,4 @@
-//! What the authority of a cluster gives to its users: their certificates, and what verifies the brokers.
+//! Loads a cluster's CA, which signs user certificates, and the CA certificates with which clients verify the brokers.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -9,27 +9,27 @@ use crate::ca::Authority;
 use crate::names::ClusterKey;
 use crate::operator::Operator;
 
-/// The key of the authority, in PEM.
+/// The Secret key that holds the CA's private key in PEM.
 const KEY: &str = "ca.key";
 
 #[derive(Debug)]
 pub(super) struct Issuer {
     pub(super) authority: Result<Authority, Refusal>,
-    /// What verifies the brokers, in PEM; absent in a cluster without certificates.
+    /// The CA certificates that verify the brokers, in PEM. `None` in a cluster without certificates.
     pub(super) trusted: Option<String>,
-    /// The versions of the Secrets that this is from.
+    /// The resource versions of the Secrets that these values were read from.
     pub(super) version: String,
 }
 
 impl Issuer {
     pub(super) fn of(operator: &Operator, key: &ClusterKey) -> Self {
         let secret = |name: String| operator.caches.certificates.get(&key.namespace, &name);
-        let (authority, trust) = (secret(key.authority_secret()), secret(key.trust_secret()));
+        let (ca, trust) = (secret(key.authority_secret()), secret(key.trust_secret()));
         let version =
             |secret: Option<&Secret>| secret.and_then(ResourceExt::resource_version).unwrap_or_default();
         Self {
-            version: format!("{}/{}", version(authority.as_deref()), version(trust.as_deref())),
-            authority: match &authority {
+            version: format!("{}/{}", version(ca.as_deref()), version(trust.as_deref())),
+            authority: match &ca {
                 Some(secret) => read(secret),
                 None => Err(Refusal::NoAuthority { cluster: key.clone() }),
             },
@@ -39,8 +39,8 @@ impl Issuer {
 }
 
 fn read(secret: &Secret) -> Result<Authority, Refusal> {
-    let authority = Authority::from_pem(&text(secret, TRUSTED), &text(secret, KEY));
-    authority
+    let ca = Authority::from_pem(&text(secret, TRUSTED), &text(secret, KEY));
+    ca
         .map_err(|error| Refusal::NotIssued { message: format!("Secret {}: {error}", secret.name_any()) })
 }
 

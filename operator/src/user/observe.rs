@@ -1,4 +1,4 @@
-//! What Kafka has of the users of a cluster: a request of each kind for all of them together.
+//! Reads the state of a cluster's users from Kafka, with one request per kind for all users together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use super::Member;
 use super::plan::ObservedUser;
 use super::validate::principal;
 
-/// What a cluster has of all users.
+/// The SCRAM credentials, ACLs and quotas in a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     passwords: BTreeMap<String, BTreeMap<Hash, u32>>,
-    /// By principal; absent where access control is off.
+    /// The ACLs by principal. `None` if authorization is off.
     rules: Option<BTreeMap<String, BTreeSet<AccessRule>>>,
-    /// Absent where the brokers have none.
+    /// `None` if the brokers do not support quotas.
     quotas: Option<BTreeMap<String, Quotas>>,
 }
 
@@ -32,34 +32,34 @@ impl Observed {
     }
 }
 
-/// Asks for what the members want or have written, and for nothing else.
-pub(super) async fn observe(admin: &Admin, members: &[Member]) -> Result<Observed, ClientError> {
-    let with_password = members.iter().filter(|member| member.has_password());
-    let with_password: Vec<_> = with_password.map(|member| member.name.clone()).collect();
-    let rules = match members.iter().any(Member::has_rules) {
+/// Describes only the kinds of state that the users need or have written.
+pub(super) async fn observe(admin: &Admin, managed_users: &[Member]) -> Result<Observed, ClientError> {
+    let with_password = managed_users.iter().filter(|managed_user| managed_user.has_password());
+    let with_password: Vec<_> = with_password.map(|managed_user| managed_user.name.clone()).collect();
+    let entries = match managed_users.iter().any(Member::has_rules) {
         true => unless_missing(admin.describe_access_rules().await)?.map(by_principal),
         false => Some(BTreeMap::new()),
     };
-    let quotas = match members.iter().any(Member::has_quotas) {
+    let quotas = match managed_users.iter().any(Member::has_quotas) {
         true => unless_missing(admin.describe_user_quotas().await)?,
         false => Some(BTreeMap::new()),
     };
-    Ok(Observed { passwords: admin.describe_passwords(&with_password).await?, rules, quotas })
+    Ok(Observed { passwords: admin.describe_passwords(&with_password).await?, rules: entries, quotas })
 }
 
-/// `None` where the cluster has no such thing.
-fn unless_missing<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match answer {
+/// Returns `None` if the cluster does not support the request or has the feature disabled.
+fn unless_missing<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match response {
         Err(ClientError::Version { .. }) => Ok(None),
-        Err(ClientError::Refused(refused)) if refused.code == ErrorCode::SecurityDisabled => Ok(None),
-        answer => answer.map(Some),
+        Err(ClientError::Refused(kafka_error)) if kafka_error.code == ErrorCode::SecurityDisabled => Ok(None),
+        response => response.map(Some),
     }
 }
 
-fn by_principal(rules: BTreeSet<AccessRule>) -> BTreeMap<String, BTreeSet<AccessRule>> {
+fn by_principal(entries: BTreeSet<AccessRule>) -> BTreeMap<String, BTreeSet<AccessRule>> {
     let mut by_principal: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for rule in rules {
-        by_principal.entry(rule.principal.to_string()).or_default().insert(rule);
+    for entry in entries {
+        by_principal.entry(entry.principal.to_string()).or_default().insert(entry);
     }
     by_principal
 }

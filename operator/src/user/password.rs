@@ -1,4 +1,4 @@
-//! The password of a user, and the login that a Java client makes of it.
+//! Manages the Secret with a user's password and the matching JAAS configuration for Java clients.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -13,12 +13,12 @@ use crate::operator::Operator;
 
 const PASSWORD: &str = "password";
 const LOGIN: &str = "sasl.jaas.config";
-/// What a Secret with a password has beside what verifies the brokers.
+/// The keys of a password Secret, apart from the CA certificate.
 pub(super) const KEYS: [&str; 2] = [PASSWORD, LOGIN];
-/// Bytes of a password. The messages of a login are small.
+/// Maximum length of a password, because SASL messages are small.
 const BYTES_MAX: usize = 1024;
 
-/// The version of what the user's Secret is to be made from, as the caches have it.
+/// Returns the combined cached versions of the user's Secret and of its sources.
 pub(super) fn cached_version(
     operator: &Operator,
     user: &KafkaUser,
@@ -39,7 +39,8 @@ fn version(own: &str, source: Option<String>, issuer: &Issuer) -> String {
     format!("{own}/{}/{}", source.unwrap_or_default(), issuer.version)
 }
 
-/// Sees to it that clients find a password: that of the Secret `from`, else the one that they have, else a new one.
+/// Makes sure that the user's Secret has a password. It uses the one in `from` if set, else the existing one, else a new random
+/// one.
 pub(super) async fn show(
     operator: &Operator,
     user: &KafkaUser,
@@ -56,9 +57,9 @@ pub(super) async fn show(
         None => None,
     };
     let own = secret::read_own(&api, user).await?;
-    let (given, source) = source.unzip();
-    let password = match (given, &own) {
-        (Some(given), _) => given,
+    let (provided, source) = source.unzip();
+    let password = match (provided, &own) {
+        (Some(provided), _) => provided,
         (None, Some(own)) => kept(own)?.unwrap_or_else(random),
         (None, None) => random(),
     };
@@ -68,18 +69,18 @@ pub(super) async fn show(
 }
 
 fn data(name: &str, password: &str, issuer: &Issuer) -> Data {
-    let login = jaas(name, password);
-    let all = [(PASSWORD, Some(password)), (LOGIN, Some(&login)), (TRUSTED, issuer.trusted.as_deref())];
+    let jaas_config = jaas(name, password);
+    let all = [(PASSWORD, Some(password)), (LOGIN, Some(&jaas_config)), (TRUSTED, issuer.trusted.as_deref())];
     let bytes = |value: &str| ByteString(value.as_bytes().to_vec());
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), bytes(value?)))).collect()
 }
 
-/// 122 random bits.
+/// Returns a password with 122 random bits.
 fn random() -> String {
     Uuid::new_v4().simple().to_string()
 }
 
-/// The password that a user's own Secret has, if it has one.
+/// Returns the password in the user's own Secret, if it has one.
 fn kept(own: &Secret) -> Result<Option<String>, Refusal> {
     match read(own, &SecretKeyRef { name: own.name_any(), key: PASSWORD.to_owned() }) {
         Err(Refusal::PasswordMissing { .. }) => Ok(None),
@@ -87,23 +88,23 @@ fn kept(own: &Secret) -> Result<Option<String>, Refusal> {
     }
 }
 
-/// The password in a Secret, if a client can be configured with it.
+/// Reads a password from a Secret, and checks that it can be used in a client configuration.
 fn read(secret: &Secret, from: &SecretKeyRef) -> Result<String, Refusal> {
     let invalid = |reason| Refusal::InvalidPassword { from: from.clone(), reason };
     let value = secret.data.as_ref().and_then(|data| data.get(&from.key));
     let value = value.ok_or_else(|| Refusal::PasswordMissing { from: from.clone() })?;
-    let text = std::str::from_utf8(&value.0).map_err(|_| invalid("a password is text in UTF-8"))?;
+    let text = std::str::from_utf8(&value.0).map_err(|_| invalid("a password must be valid UTF-8"))?;
     match text {
         "" => Err(invalid("a password cannot be empty")),
-        long if long.len() > BYTES_MAX => Err(invalid("a password has at most 1024 bytes")),
+        long if long.len() > BYTES_MAX => Err(invalid("a password may have at most 1024 bytes")),
         text if text.chars().any(char::is_control) => {
-            Err(invalid("a password has no line breaks and other control characters"))
+            Err(invalid("a password must not contain line breaks or other control characters"))
         }
         text => Ok(text.to_owned()),
     }
 }
 
-/// How a Java client logs in.
+/// Returns the `sasl.jaas.config` value for a Java client.
 fn jaas(user: &str, password: &str) -> String {
     let password = password.replace('\\', "\\\\").replace('"', "\\\"");
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
@@ -123,7 +124,7 @@ mod tests {
             let data = Data::from([("key".to_owned(), ByteString(bytes.to_vec()))]);
             Secret { data: Some(data), ..Secret::default() }
         };
-        let read = |bytes: &[u8]| read(&secret(bytes), &from).map_err(|refusal| refusal.to_string());
+        let read = |bytes: &[u8]| read(&secret(bytes), &from).map_err(|rejection| rejection.to_string());
         assert_eq!(read("pa ss\"wörd".as_bytes()), Ok("pa ss\"wörd".to_owned()));
         for (bytes, reason) in [
             (&b""[..], "cannot be empty"),

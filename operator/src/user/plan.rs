@@ -1,7 +1,8 @@
-//! What has to be done to a user: wanted, written before and observed -> changes and conflicts. Pure.
+//! Plans the changes to a user from its desired, previously written and observed state, and finds conflicts. This module does no
+//! I/O.
 //!
-//! A resource changes and removes only what it has written itself. What was there before, or came from elsewhere, stays: it is as
-//! good as written where it is as wanted, and a conflict where it is not.
+//! A resource changes and removes only state that it wrote itself. Other state is left unchanged: it is accepted if it matches
+//! the spec, and is a conflict otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +13,16 @@ use super::rejection::Refusal;
 use super::validate::{Login, ValidatedUser, principal};
 use crate::crd::Written;
 
-/// How often passwords are hashed. Kafka's tools do it less often by default, which shows that one was changed since.
+/// The SCRAM iteration count. Kafka's tools use a lower default, so a different count reveals that a password was changed
+/// externally.
 pub(super) const ITERATIONS: u32 = 8192;
 
-/// What a resource has written for its user.
+/// The credential, ACLs and quotas that a resource has written for its user.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Ledger {
     pub(super) password: bool,
     pub(super) rules: BTreeSet<Rule>,
-    /// By Kafka's keys.
+    /// Kafka's quota keys.
     pub(super) quotas: BTreeSet<String>,
 }
 
@@ -41,38 +43,38 @@ impl From<&Written> for Ledger {
 }
 
 impl From<&Ledger> for Written {
-    fn from(ledger: &Ledger) -> Self {
+    fn from(state: &Ledger) -> Self {
         Self {
-            password: ledger.password,
-            acls: acl::acls(&ledger.rules),
-            quotas: ledger.quotas.iter().cloned().collect(),
+            password: state.password,
+            acls: acl::acls(&state.rules),
+            quotas: state.quotas.iter().cloned().collect(),
         }
     }
 }
 
-/// A user as Kafka has it.
+/// The state of a user in Kafka.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct ObservedUser {
-    /// How often the password is hashed, if there is one.
+    /// The iteration count of the SCRAM credential, if the user has one.
     pub(super) password: Option<u32>,
-    /// Absent where access control is off.
+    /// `None` if authorization is off.
     pub(super) rules: Option<BTreeSet<AccessRule>>,
-    /// Absent where the brokers have no quotas.
+    /// `None` if the brokers do not support quotas.
     pub(super) quotas: Option<Quotas>,
 }
 
-/// What the Secrets say of a user's password.
+/// The state of the Secrets that hold a user's password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SecretState {
-    /// They are those that the cluster follows.
+    /// Their current versions have been applied to the cluster.
     Followed,
-    /// They are to be read.
+    /// They have changed and must be read again.
     Changed,
     /// They cannot be used.
     Refused,
 }
 
-/// What becomes of a user's password.
+/// The planned change to a user's password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum PasswordStep {
     #[default]
@@ -86,29 +88,29 @@ pub(crate) struct Plan {
     pub(super) password: PasswordStep,
     pub(super) create: Vec<AccessRule>,
     pub(super) delete: Vec<AccessRule>,
-    /// No value takes a quota away.
+    /// A value of `None` deletes the quota.
     pub(super) quotas: BTreeMap<String, Option<f64>>,
-    /// What the resource may have written as soon as the plan is begun.
+    /// Everything that the resource may have written once execution of the plan has started.
     pub(super) claimed: Ledger,
-    /// What it has written once the plan is carried out.
+    /// Everything that the resource has written once the plan is complete.
     pub(super) settled: Ledger,
     pub(super) conflicts: Vec<Refusal>,
 }
 
 pub(super) fn plan(
-    wanted: &ValidatedUser,
+    desired: &ValidatedUser,
     written: &Ledger,
     observed: &ObservedUser,
     secret: SecretState,
 ) -> Plan {
     let mut plan = Plan { claimed: written.clone(), ..Plan::default() };
-    plan_password(&mut plan, wanted, observed, secret);
-    plan_rules(&mut plan, wanted, written, observed);
-    plan_quotas(&mut plan, wanted, written, observed);
+    plan_password(&mut plan, desired, observed, secret);
+    plan_rules(&mut plan, desired, written, observed);
+    plan_quotas(&mut plan, desired, written, observed);
     plan
 }
 
-/// Takes back all that was written for the user `name`.
+/// Plans the removal of everything that was written for the user `name`.
 pub(super) fn removal(name: &str, written: &Ledger, observed: &ObservedUser) -> Plan {
     let nothing = ValidatedUser {
         name: name.to_owned(),
@@ -119,14 +121,14 @@ pub(super) fn removal(name: &str, written: &Ledger, observed: &ObservedUser) -> 
     plan(&nothing, written, observed, SecretState::Followed)
 }
 
-fn plan_password(plan: &mut Plan, wanted: &ValidatedUser, observed: &ObservedUser, secret: SecretState) {
+fn plan_password(plan: &mut Plan, desired: &ValidatedUser, observed: &ObservedUser, secret: SecretState) {
     let is_ours = plan.claimed.password;
-    if !matches!(wanted.login, Login::Password(_)) {
+    if !matches!(desired.login, Login::Password(_)) {
         if is_ours && observed.password.is_some() {
             plan.password = PasswordStep::Delete;
         }
     } else if observed.password.is_some() && !is_ours {
-        plan.conflicts.push(Refusal::PasswordExists { user: wanted.name.clone() });
+        plan.conflicts.push(Refusal::PasswordExists { user: desired.name.clone() });
     } else if secret == SecretState::Refused {
         plan.settled.password = is_ours;
     } else {
@@ -138,43 +140,43 @@ fn plan_password(plan: &mut Plan, wanted: &ValidatedUser, observed: &ObservedUse
     }
 }
 
-fn plan_rules(plan: &mut Plan, wanted: &ValidatedUser, written: &Ledger, observed: &ObservedUser) {
+fn plan_rules(plan: &mut Plan, desired: &ValidatedUser, written: &Ledger, observed: &ObservedUser) {
     let Some(present) = &observed.rules else {
-        // Whatever was written is still in the metadata, and counts again when access control is back.
+        // The written ACLs are still in the metadata, and apply again when authorization is enabled.
         plan.settled.rules = written.rules.clone();
         return;
     };
-    let principal = principal(&wanted.name);
-    let is_present = |rule: &&Rule| present.contains(&rule.of(&principal));
-    let new: Vec<_> = wanted.rules.iter().filter(|rule| !is_present(rule)).cloned().collect();
-    let old = written.rules.difference(&wanted.rules).filter(is_present);
-    plan.delete = old.map(|rule| rule.of(&principal)).collect();
-    plan.create = new.iter().map(|rule| rule.of(&principal)).collect();
-    plan.settled.rules = written.rules.intersection(&wanted.rules).chain(&new).cloned().collect();
+    let principal = principal(&desired.name);
+    let is_present = |entry: &&Rule| present.contains(&entry.of(&principal));
+    let new: Vec<_> = desired.rules.iter().filter(|entry| !is_present(entry)).cloned().collect();
+    let old = written.rules.difference(&desired.rules).filter(is_present);
+    plan.delete = old.map(|entry| entry.of(&principal)).collect();
+    plan.create = new.iter().map(|entry| entry.of(&principal)).collect();
+    plan.settled.rules = written.rules.intersection(&desired.rules).chain(&new).cloned().collect();
     plan.claimed.rules.extend(new);
 }
 
-fn plan_quotas(plan: &mut Plan, wanted: &ValidatedUser, written: &Ledger, observed: &ObservedUser) {
+fn plan_quotas(plan: &mut Plan, desired: &ValidatedUser, written: &Ledger, observed: &ObservedUser) {
     let Some(present) = &observed.quotas else {
         plan.settled.quotas = written.quotas.clone();
         return;
     };
-    for (key, value) in &wanted.quotas {
+    for (key, value) in &desired.quotas {
         let is_ours = written.quotas.contains(key);
         match present.get(key) {
-            Some(there) if !is_ours && there == value => continue,
-            Some(there) if !is_ours => {
-                let (user, key, value) = (wanted.name.clone(), key.clone(), *there);
+            Some(existing) if !is_ours && existing == value => continue,
+            Some(existing) if !is_ours => {
+                let (user, key, value) = (desired.name.clone(), key.clone(), *existing);
                 plan.conflicts.push(Refusal::QuotaExists { user, key, value });
                 continue;
             }
-            Some(there) if there == value => {}
+            Some(existing) if existing == value => {}
             _ => drop(plan.quotas.insert(key.clone(), Some(*value))),
         }
         plan.claimed.quotas.insert(key.clone());
         plan.settled.quotas.insert(key.clone());
     }
-    let old = written.quotas.iter().filter(|key| !wanted.quotas.contains_key(*key));
+    let old = written.quotas.iter().filter(|key| !desired.quotas.contains_key(*key));
     plan.quotas.extend(old.filter(|key| present.contains_key(*key)).map(|key| (key.clone(), None)));
 }
 

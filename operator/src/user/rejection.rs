@@ -1,4 +1,4 @@
-//! Why a user is not as its resource wants it.
+//! The reasons why a KafkaUser's spec cannot be applied.
 
 use thiserror::Error;
 
@@ -14,31 +14,31 @@ pub(crate) enum Refusal {
     #[error("{principal} belongs to KafkaUser {owner}")]
     UserClaimed { principal: String, owner: String },
     #[error(
-        "the cluster has a password for {user} that no KafkaUser wrote, and keeps it: delete it with kafka-configs, or give \
+        "{user} already has a password that no KafkaUser manages: delete it with kafka-configs, or give \
          this resource another name"
     )]
     PasswordExists { user: String },
     #[error(
-        "quotas: the cluster has {key}={value} for {user}, which no KafkaUser wrote, and keeps it: delete it with kafka-configs"
+        "quotas: {user} already has {key}={value}, which no KafkaUser manages: delete it with kafka-configs"
     )]
     QuotaExists { user: String, key: String, value: f64 },
     #[error(
         "Secret {name} exists and does not belong to this KafkaUser: delete it, or give this resource another name"
     )]
     SecretExists { name: String },
-    #[error("Secret {name} belongs to an earlier KafkaUser of this name and is about to go")]
+    #[error("Secret {name} belongs to an earlier KafkaUser with the same name and is about to be deleted")]
     EarlierSecret { name: String },
-    #[error("authentication.password: waits for Secret {} with the key {}", from.name, from.key)]
+    #[error("authentication.password: waiting for Secret {} with the key {}", from.name, from.key)]
     PasswordMissing { from: SecretKeyRef },
     #[error("{} of Secret {}: {reason}", from.key, from.name)]
     InvalidPassword { from: SecretKeyRef, reason: &'static str },
     #[error(
-        "KafkaCluster {cluster} has no authority that signs certificates; it gets one with nodeTls: true"
+        "KafkaCluster {cluster} has no CA to sign certificates; set nodeTls: true to create one"
     )]
     NoAuthority { cluster: ClusterKey },
     #[error("the certificate was not issued: {message}")]
     NotIssued { message: String },
-    #[error("Kafka refuses it: {message}")]
+    #[error("Kafka rejected the change: {message}")]
     RefusedByKafka { message: String },
 }
 
@@ -59,7 +59,7 @@ impl Refusal {
         }
     }
 
-    /// What is said of a resource that it concerns. Some go away without a change of the spec.
+    /// Returns the state to report. Problems that can resolve without a spec change count as progressing.
     pub(super) fn outlook(&self) -> Outlook {
         match self {
             Self::EarlierSecret { .. } | Self::PasswordMissing { .. } | Self::NoAuthority { .. } => {

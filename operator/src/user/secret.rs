@@ -1,7 +1,8 @@
-//! The Secret with which clients log in: named like the user, and never one of somebody else.
+//! Manages the Secret with a user's credentials. It is named like the KafkaUser, and a Secret with another owner is never
+//! modified.
 //!
-//! The caches hold no contents of users' Secrets, only their versions. A Secret is read when its version, or that of something that
-//! it was made from, is not the one that the status names.
+//! The caches hold only the versions of users' Secrets, not their contents. A Secret is read when its version, or the version of
+//! one of its sources, differs from the one in the status.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +23,11 @@ use crate::names::{CLUSTER_LABEL, COMPONENT_LABEL, MANAGER};
 use crate::operator::Operator;
 use crate::report::told;
 
-/// What clients verify the brokers by, in PEM.
+/// The Secret key with the CA certificates that verify the brokers, in PEM.
 pub(super) const TRUSTED: &str = "ca.crt";
 const NOT_FOUND: u16 = 404;
 
-/// Why a user has no Secret as it should be.
+/// An error while reconciling a user's Secret.
 #[derive(Debug, Error)]
 pub(crate) enum SecretError {
     #[error(transparent)]
@@ -38,16 +39,16 @@ pub(crate) enum SecretError {
 impl SecretError {
     pub(super) fn outlook(&self) -> Outlook {
         match self {
-            Self::Refused(refusal) => refusal.outlook(),
+            Self::Refused(rejection) => rejection.outlook(),
             Self::Failed { .. } => Outlook::failing("SecretFailed", self.to_string()),
         }
     }
 }
 
-/// A Secret that is as it should be.
+/// Identifies the up-to-date Secret of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Held {
-    /// Its version, and those of what it was made from.
+    /// The versions of the Secret and of its sources.
     pub(super) version: String,
     /// When its certificate expires, if it has one.
     pub(super) expires: Option<Timestamp>,
@@ -56,7 +57,7 @@ pub(super) struct Held {
 /// The contents of a Secret.
 pub(super) type Data = BTreeMap<String, ByteString>;
 
-/// The version of the user's Secret, as the caches have it; `None` where there is none yet.
+/// Returns the cached version of the user's Secret, or `None` if it does not exist yet.
 pub(super) fn cached_version(operator: &Operator, user: &KafkaUser) -> Result<Option<String>, Refusal> {
     let namespace = user.namespace().unwrap_or_default();
     let Some(cached) = operator.caches.secrets.get(&namespace, &user.name_any()) else { return Ok(None) };
@@ -72,7 +73,7 @@ pub(super) async fn read(api: &Api<Secret>, name: &str) -> Result<Option<Secret>
     api.get_opt(name).await.map_err(failed("read", name))
 }
 
-/// The user's own Secret.
+/// Reads the user's Secret. Fails if it has another owner.
 pub(super) async fn read_own(api: &Api<Secret>, user: &KafkaUser) -> Result<Option<Secret>, SecretError> {
     let own = read(api, &user.name_any()).await?;
     if let Some(own) = &own {
@@ -81,7 +82,8 @@ pub(super) async fn read_own(api: &Api<Secret>, user: &KafkaUser) -> Result<Opti
     Ok(own)
 }
 
-/// Writes what differs, and yields the Secret's version. Labels, annotations and keys of others stay.
+/// Creates the Secret or updates the keys that differ, and returns its version. Labels, annotations and keys that the operator
+/// does not manage are kept.
 pub(super) async fn write(
     api: &Api<Secret>,
     user: &KafkaUser,
@@ -95,9 +97,9 @@ pub(super) async fn write(
             if changes.is_empty() {
                 return Ok(own.metadata.resource_version.unwrap_or_default());
             }
-            // The version makes the API server refuse to overwrite what others changed meanwhile.
-            let known = json!({"resourceVersion": own.metadata.resource_version, "uid": own.metadata.uid});
-            let patch = Patch::Merge(json!({"metadata": known, "data": changes}));
+            // With the resource version, the API server rejects the patch if the Secret was changed concurrently.
+            let preconditions = json!({"resourceVersion": own.metadata.resource_version, "uid": own.metadata.uid});
+            let patch = Patch::Merge(json!({"metadata": preconditions, "data": changes}));
             api.patch(&name, &PatchParams::default(), &patch).await.map_err(failed("change", &name))?.metadata
         }
         None => {
@@ -120,16 +122,16 @@ fn metadata(user: &KafkaUser) -> ObjectMeta {
     }
 }
 
-/// The keys that are not as in `wanted`; null takes one away.
-fn changes(present: &Data, wanted: &Data) -> BTreeMap<String, Value> {
-    let new = wanted.iter().filter(|(key, value)| present.get(*key) != Some(value));
+/// Returns a merge patch for the keys that differ from `desired`. A null value deletes a key.
+fn changes(present: &Data, desired: &Data) -> BTreeMap<String, Value> {
+    let new = desired.iter().filter(|(key, value)| present.get(*key) != Some(value));
     let new = new.map(|(key, value)| (key.clone(), json!(value)));
     let ours = password::KEYS.iter().chain(&certificate::KEYS).chain([&TRUSTED]);
-    let old = ours.filter(|key| present.contains_key(**key) && !wanted.contains_key(**key));
+    let old = ours.filter(|key| present.contains_key(**key) && !desired.contains_key(**key));
     new.chain(old.map(|key| ((*key).to_owned(), Value::Null))).collect()
 }
 
-/// Removes the Secret of a user who logs in without one.
+/// Deletes the Secret of a user that no longer needs one.
 pub(super) async fn remove(operator: &Operator, user: &KafkaUser) -> Result<(), SecretError> {
     let namespace = user.namespace().unwrap_or_default();
     let Some(cached) = operator.caches.secrets.get(&namespace, &user.name_any()) else { return Ok(()) };
@@ -149,7 +151,7 @@ fn failed(action: &'static str, name: &str) -> impl Fn(kube::Error) -> SecretErr
     move |source| SecretError::Failed { action, name: name.clone(), source: Box::new(source) }
 }
 
-/// To whom a Secret belongs.
+/// The owner of a Secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Owner {
     User,
@@ -159,10 +161,10 @@ enum Owner {
 
 fn owner(user: &KafkaUser, secret: &ObjectMeta) -> Owner {
     let owners = || secret.owner_references.iter().flatten();
-    let is_namesake = |name: &str, kind: &str| name == user.name_any() && kind == KafkaUser::kind(&());
+    let has_same_name = |name: &str, kind: &str| name == user.name_any() && kind == KafkaUser::kind(&());
     if owners().any(|owner| Some(&owner.uid) == user.metadata.uid.as_ref()) {
         Owner::User
-    } else if owners().any(|owner| is_namesake(&owner.name, &owner.kind)) {
+    } else if owners().any(|owner| has_same_name(&owner.name, &owner.kind)) {
         Owner::EarlierUser
     } else {
         Owner::Other

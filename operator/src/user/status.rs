@@ -1,4 +1,4 @@
-//! What is said about a user: what there is and what was tried -> status. Pure.
+//! Computes the status of a user from its observed state and the attempted changes. This module does no I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -13,41 +13,41 @@ use super::validate::principal;
 use crate::conditions::Outlook;
 use crate::crd::UserStatus;
 
-/// What a pass did about a user.
+/// The changes that a reconcile attempted for a user.
 #[derive(Debug)]
 pub(super) struct Tried {
     pub(super) plan: Plan,
     pub(super) observed: ObservedUser,
-    /// The Secret with which clients log in, if they need one.
+    /// The Secret with the user's credentials, if the user needs one.
     pub(super) held: Result<Option<Held>, Outlook>,
-    /// Kafka's answer, where it refused something.
+    /// Kafka's error, if it rejected a change.
     pub(super) refused: Option<Refused>,
 }
 
 impl Tried {
-    /// What the resource has written, all things considered.
+    /// Returns the state to record as written. After an error, it includes everything that may have been written.
     fn written(&self) -> &Ledger {
         if self.refused.is_none() { &self.plan.settled } else { &self.plan.claimed }
     }
 
-    /// What stays in the cluster although the resource goes.
+    /// Returns a message if ACLs stay in the cluster although the resource is deleted.
     pub(super) fn left_behind(&self) -> Option<String> {
         let count = self.plan.settled.rules.len();
         (count > 0).then(|| {
-            format!("access control is off, and the cluster keeps {count} rules of the user: delete them with kafka-acls")
+            format!("authorization is off, so the cluster keeps {count} ACLs of the user: delete them with kafka-acls")
         })
     }
 }
 
-pub(super) fn outlook(member: &Member, tried: &Tried) -> Outlook {
-    if let Some(refusal) = &member.refusal {
-        return refusal.outlook();
+pub(super) fn outlook(managed_user: &Member, attempt: &Tried) -> Outlook {
+    if let Some(rejection) = &managed_user.refusal {
+        return rejection.outlook();
     }
-    match (&tried.held, &tried.refused) {
-        (Err(outlook), _) => outlook.clone(),
+    match (&attempt.held, &attempt.refused) {
+        (Err(health), _) => health.clone(),
         (_, Some(error)) if error.code.retriable() => Outlook::failing("ChangeFailed", error.to_string()),
         (_, Some(error)) => Refusal::RefusedByKafka { message: error.to_string() }.outlook(),
-        (Ok(_), None) => conflict(&tried.plan.conflicts).unwrap_or_else(|| ready(member, &tried.observed)),
+        (Ok(_), None) => conflict(&attempt.plan.conflicts).unwrap_or_else(|| ready(managed_user, &attempt.observed)),
     }
 }
 
@@ -56,52 +56,52 @@ fn conflict(conflicts: &[Refusal]) -> Option<Outlook> {
     Some(Outlook::refused(conflicts.first()?.reason(), all.join("; ")))
 }
 
-/// Ready, and not without saying so when the cluster lacks what a part of the spec needs.
-fn ready(member: &Member, observed: &ObservedUser) -> Outlook {
-    let Some(wanted) = &member.wanted else {
-        return Outlook::progressing("Renaming", "what the cluster has under the former name is removed");
+/// Returns the ready state, with a warning if the cluster lacks a feature that the spec uses.
+fn ready(managed_user: &Member, observed: &ObservedUser) -> Outlook {
+    let Some(desired) = &managed_user.wanted else {
+        return Outlook::progressing("Renaming", "removing the state stored under the previous user name");
     };
-    let mut concerns = Vec::new();
-    if !wanted.rules.is_empty() && observed.rules.is_none() {
-        let concern = "authorization: the cluster has no access control, so that everybody may do everything";
-        concerns.push(("AccessControlDisabled", concern));
+    let mut warnings = Vec::new();
+    if !desired.rules.is_empty() && observed.rules.is_none() {
+        let warning = "authorization: the cluster does not enforce ACLs, so all operations are allowed";
+        warnings.push(("AccessControlDisabled", warning));
     }
-    if !wanted.quotas.is_empty() && observed.quotas.is_none() {
-        concerns.push(("QuotasUnsupported", "quotas: the brokers of the cluster have none"));
+    if !desired.quotas.is_empty() && observed.quotas.is_none() {
+        warnings.push(("QuotasUnsupported", "quotas: the brokers do not support quotas"));
     }
-    let message = format!("the cluster has {}", principal(&wanted.name));
-    match concerns.first() {
+    let message = format!("the cluster has {}", principal(&desired.name));
+    match warnings.first() {
         Some((reason, _)) => {
-            let concern = concerns.iter().map(|(_, concern)| *concern).collect::<Vec<_>>().join("; ");
-            Outlook::ReadyBut { message, reason, concern }
+            let warning = warnings.iter().map(|(_, warning)| *warning).collect::<Vec<_>>().join("; ");
+            Outlook::ReadyBut { message, reason, concern: warning }
         }
         None => Outlook::Ready { message },
     }
 }
 
-/// The status after a pass.
-pub(super) fn status(member: &Member, tried: &Tried, outlook: &Outlook, now: Timestamp) -> UserStatus {
-    let before = member.resource.status.clone().unwrap_or_default();
-    let generation = member.resource.metadata.generation;
-    let held = match &tried.held {
-        Ok(held) if tried.refused.is_none() => held.clone(),
-        // What clients had goes on, and the Secrets are read again.
+/// Builds the status after a reconcile.
+pub(super) fn status(managed_user: &Member, attempt: &Tried, health: &Outlook, now: Timestamp) -> UserStatus {
+    let before = managed_user.resource.status.clone().unwrap_or_default();
+    let generation = managed_user.resource.metadata.generation;
+    let secret_state = match &attempt.held {
+        Ok(secret_state) if attempt.refused.is_none() => secret_state.clone(),
+        // Keep the previous version, so that the Secrets are read again. Clients keep their current credentials.
         _ => followed(&before),
     };
-    let written = tried.written();
-    let has_name = member.wanted.is_some() || !written.is_empty();
+    let written = attempt.written();
+    let has_name = managed_user.wanted.is_some() || !written.is_empty();
     UserStatus {
         observed_generation: generation,
-        conditions: outlook.conditions(&before.conditions, generation, now),
-        principal: has_name.then(|| principal(&member.name)),
-        secret: held.is_some().then(|| member.resource.name_any()),
-        certificate_expires: held.as_ref().and_then(|held| held.expires).map(Time),
-        secret_version: held.map(|held| held.version),
+        conditions: health.conditions(&before.conditions, generation, now),
+        principal: has_name.then(|| principal(&managed_user.name)),
+        secret: secret_state.is_some().then(|| managed_user.resource.name_any()),
+        certificate_expires: secret_state.as_ref().and_then(|secret_state| secret_state.expires).map(Time),
+        secret_version: secret_state.map(|secret_state| secret_state.version),
         written: written.into(),
     }
 }
 
-/// The Secret that the cluster follows.
+/// Returns the Secret version that was last applied to the cluster.
 pub(super) fn followed(status: &UserStatus) -> Option<Held> {
     let expires = status.certificate_expires.as_ref().map(|time| time.0);
     status.secret_version.clone().map(|version| Held { version, expires })

@@ -1,7 +1,7 @@
-//! Which resource speaks for which user, and what it asks for. Pure.
+//! Decides which resource owns each user, and converts its spec to the desired state. This module does no I/O.
 //!
-//! Of several resources for one user, one owns it until it is gone: the one that has written something for the user, else the
-//! older one, else the first by namespace and name.
+//! If several resources name the same user, one owns it until that resource is gone. The owner is the resource that has written
+//! state for the user, else the oldest, else the first by namespace and name.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,42 +14,42 @@ use super::rejection::Refusal;
 use crate::crd::{KafkaCluster, KafkaUser, Quotas, SecretKeyRef, UserAuthentication, UserAuthenticationType};
 use crate::names::ClusterKey;
 
-/// For how many days a certificate is valid, and how many days before its end it is replaced, where the spec says nothing.
+/// Default validity of a certificate, and the default number of days before its expiry at which it is renewed.
 const VALIDITY_DAYS: u32 = 365;
 const RENEWAL_DAYS: u32 = 30;
 
-/// A user as its resource wants it.
+/// The desired state of a user.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ValidatedUser {
-    /// As passwords and quotas name the user.
+    /// The user name in SCRAM credentials and quotas.
     pub(super) name: String,
     pub(super) login: Login,
     pub(super) rules: BTreeSet<Rule>,
-    /// By Kafka's keys.
+    /// Quota values by Kafka's quota key.
     pub(super) quotas: BTreeMap<String, f64>,
 }
 
-/// What the Secret of a user is for.
+/// The kind of credential in a user's Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Login {
-    /// There is none.
+    /// The operator manages no credential, so the user has no Secret.
     Elsewhere,
-    /// A password, from another Secret where it names one.
+    /// A password, copied from another Secret if one is given.
     Password(Option<SecretKeyRef>),
     Certificate(Validity),
 }
 
-/// What a resource is to the user that it names.
+/// Whether a resource owns the user that it names.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Standing {
-    /// The cluster is gone or going: there is nothing to own.
+    /// The cluster does not exist or is being deleted.
     Orphan,
-    /// It has no say in the user. What it wrote is taken back.
+    /// The resource may not manage the user. Any state that it wrote is removed.
     Stranger(Refusal),
     Owner(ValidatedUser),
 }
 
-/// The standing of each of `users`, all of which name the cluster `key`.
+/// Returns the ownership of each of `users`, which all refer to the cluster `key`.
 pub(super) fn standings(
     key: &ClusterKey,
     cluster: Option<&KafkaCluster>,
@@ -65,15 +65,15 @@ pub(super) fn standings(
             *owner = user;
         }
     }
-    let standing = |user: &Arc<KafkaUser>| match (may_own(key, cluster, user), owners.get(&name(user))) {
-        (Err(refusal), _) => Standing::Stranger(refusal),
+    let ownership = |user: &Arc<KafkaUser>| match (may_own(key, cluster, user), owners.get(&name(user))) {
+        (Err(rejection), _) => Standing::Stranger(rejection),
         (Ok(()), Some(owner)) if owner.metadata.uid != user.metadata.uid => {
             let owner = format!("{}/{}", owner.namespace().unwrap_or_default(), owner.name_any());
             Standing::Stranger(Refusal::UserClaimed { principal: principal(&name(user)), owner })
         }
         (Ok(()), _) => Standing::Owner(validate(user)),
     };
-    users.iter().map(standing).collect()
+    users.iter().map(ownership).collect()
 }
 
 fn may_own(key: &ClusterKey, cluster: &KafkaCluster, user: &KafkaUser) -> Result<(), Refusal> {
@@ -85,7 +85,7 @@ fn may_own(key: &ClusterKey, cluster: &KafkaCluster, user: &KafkaUser) -> Result
     Ok(())
 }
 
-/// Smaller is first.
+/// Returns the sort key for ownership. The resource with the smallest key owns the user.
 fn seniority(user: &KafkaUser) -> impl Ord + use<> {
     let principal = principal(&name(user));
     let has_written = user
@@ -96,7 +96,7 @@ fn seniority(user: &KafkaUser) -> impl Ord + use<> {
     (!has_written, created, user.namespace(), user.name_any())
 }
 
-/// The user of a certificate is its whole subject.
+/// Returns the Kafka user name. For certificate authentication, it is the certificate's whole subject.
 fn name(user: &KafkaUser) -> String {
     match user.spec.authentication.as_ref().map(|authentication| authentication.kind) {
         Some(UserAuthenticationType::Tls | UserAuthenticationType::TlsExternal) => {
@@ -106,12 +106,12 @@ fn name(user: &KafkaUser) -> String {
     }
 }
 
-/// What rules of access control call the user `name`.
+/// Returns the ACL principal of the user `name`.
 pub(super) fn principal(name: &str) -> String {
     format!("User:{name}")
 }
 
-/// The name in such a principal.
+/// Returns the user name in a principal.
 pub(super) fn name_of(principal: &str) -> Option<&str> {
     principal.strip_prefix("User:")
 }

@@ -5,7 +5,7 @@ use milena_protocol::{ProducerEpoch, ProducerId};
 
 use super::*;
 
-/// A request on a topic that is there, and the same on one that is not.
+/// Returns two calls: one for an existing topic and one for a missing topic.
 pub(super) fn on_topics<R: Request + Clone + Send + Sync + 'static>(
     needs: impl Fn(&'static str) -> Vec<Need>,
     request: impl Fn(&'static str) -> R,
@@ -16,8 +16,8 @@ where
     ["there", "missing"].into_iter().map(|topic| call(&needs(topic), request(topic))).collect()
 }
 
-/// `there` is the id of the topic of that name.
-pub(super) fn calls(there: Uuid) -> Vec<Call> {
+/// Returns all calls. `topic_id` is the id of the existing topic, which is named `there`.
+pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
     let topic = |operation: i8| move |name: &'static str| vec![(TOPIC, operation, name)];
     let mut calls = Vec::new();
     calls.extend(on_topics(topic(DESCRIBE), |name| MetadataRequest {
@@ -59,10 +59,10 @@ pub(super) fn calls(there: Uuid) -> Vec<Call> {
     calls.extend(of_groups());
     calls.extend(of_transactions());
     calls.extend(of_cluster());
-    calls.extend(of_records(there));
-    calls.extend(of_offsets(there));
+    calls.extend(of_records(topic_id));
+    calls.extend(of_offsets(topic_id));
     calls.extend(of_administration());
-    calls.extend(modern_groups::of_members(there));
+    calls.extend(modern_groups::of_members(topic_id));
     calls.extend(modern_groups::of_share_offsets());
     calls.extend(modern_groups::of_share_coordinators());
     calls.extend(of_nodes().into_iter().map(Call::at_controller));
@@ -250,36 +250,36 @@ fn of_cluster() -> Vec<Call> {
     ]
 }
 
-/// Older versions name topics; the newest have their ids.
+/// Produce and Fetch. Older versions use topic names, and the newest use topic ids.
 fn of_records(there: Uuid) -> Vec<Call> {
     let mut calls = Vec::new();
-    for (name, id, newest) in
+    for (name, id, max_version) in
         [("there", Uuid::nil(), 11), ("missing", Uuid::nil(), 11), ("there", there, i16::MAX)]
     {
         let mut produce = transactional::produce("writer", name, (ProducerId(77), ProducerEpoch(0)), 0);
         produce.topic_data[0].topic_id = id;
         calls.push(
-            call(&[(TRANSACTIONAL_ID, WRITE, "writer"), (TOPIC, WRITE, name)], produce.clone()).up_to(newest),
+            call(&[(TRANSACTIONAL_ID, WRITE, "writer"), (TOPIC, WRITE, name)], produce.clone()).up_to(max_version),
         );
         let mut batch = BatchBuilder::default();
         batch.push(NewRecord::default());
         produce.topic_data[0].partition_data[0].records = Some(batch.build().into_bytes().into());
         calls.push(
-            call(&[(TOPIC, WRITE, name)], ProduceRequest { transactional_id: None, ..produce }).up_to(newest),
+            call(&[(TOPIC, WRITE, name)], ProduceRequest { transactional_id: None, ..produce }).up_to(max_version),
         );
 
         let mut fetch = transactional::read_committed(name);
         fetch.topics[0].topic_id = id;
-        calls.push(call(&[(TOPIC, READ, name)], fetch.clone()).up_to(newest));
+        calls.push(call(&[(TOPIC, READ, name)], fetch.clone()).up_to(max_version));
         (fetch.replica_id, fetch.replica_state.replica_id) = (77, 77);
-        calls.push(call(&cluster(CLUSTER_ACTION), fetch).up_to(newest));
+        calls.push(call(&cluster(CLUSTER_ACTION), fetch).up_to(max_version));
     }
     calls
 }
 
 fn of_offsets(there: Uuid) -> Vec<Call> {
     let (mut calls, id) = (Vec::new(), (TRANSACTIONAL_ID, WRITE, "writer"));
-    for (name, topic_id, newest) in
+    for (name, topic_id, max_version) in
         [("there", Uuid::nil(), 7), ("missing", Uuid::nil(), 9), ("there", there, i16::MAX)]
     {
         let both = |operation| [(GROUP, operation, "readers"), (TOPIC, operation, name)];
@@ -290,7 +290,7 @@ fn of_offsets(there: Uuid) -> Vec<Call> {
         };
         let commit =
             OffsetCommitRequest { group_id: "readers".into(), topics: vec![topic], ..Default::default() };
-        calls.push(call(&both(READ), commit).up_to(newest));
+        calls.push(call(&both(READ), commit).up_to(max_version));
         let topics = Some(vec![offset_fetch::OffsetFetchRequestTopics {
             name: name.into(),
             topic_id,
@@ -309,7 +309,7 @@ fn of_offsets(there: Uuid) -> Vec<Call> {
             }],
             require_stable: false,
         };
-        calls.push(call(&both(DESCRIBE), fetch).up_to(newest));
+        calls.push(call(&both(DESCRIBE), fetch).up_to(max_version));
     }
     for name in ["there", "missing"] {
         let topics = vec![txn_offset_commit::TxnOffsetCommitRequestTopic {
@@ -338,7 +338,7 @@ fn of_offsets(there: Uuid) -> Vec<Call> {
     calls
 }
 
-/// The lists show what the stage has made: a group, a transactional id, and a token of carol.
+/// The list calls return the objects that the fixture created: a group, a transactional id, and carol's token.
 fn of_administration() -> Vec<Call> {
     let mut calls = on_topics(
         |name| vec![(TOPIC, ALTER_CONFIGS, name)],
@@ -404,7 +404,7 @@ fn of_nodes() -> Vec<Call> {
         call(action, VoteRequest::default()),
         call(action, BeginQuorumEpochRequest::default()),
         call(action, EndQuorumEpochRequest::default()),
-        // Apache Kafka halts at a request of its own cluster that names no topic.
+        // Apache Kafka halts if a request has its own cluster id and no topic.
         call(action, FetchSnapshotRequest { cluster_id: Some("other".into()), ..Default::default() }),
         call(action, UpdateRaftVoterRequest::default()),
         call(action, BrokerRegistrationRequest::default()),

@@ -1,4 +1,4 @@
-//! The rows of consumer groups and share groups.
+//! The table entries for consumer groups and share groups.
 
 use super::calls::{cluster, on_topics};
 use super::*;
@@ -44,7 +44,7 @@ pub(super) fn of_share_offsets() -> Vec<Call> {
         alter_share_group_offsets as alter, delete_share_group_offsets as delete,
         describe_share_group_offsets as describe,
     };
-    let needs = |of_group, of_topic| move |topic| vec![(GROUP, of_group, "idle"), (TOPIC, of_topic, topic)];
+    let needs = |group_op, topic_op| move |topic| vec![(GROUP, group_op, "idle"), (TOPIC, topic_op, topic)];
     let mut calls = on_topics(needs(READ, READ), |topic| AlterShareGroupOffsetsRequest {
         group_id: "idle".into(),
         topics: vec![alter::AlterShareGroupOffsetsRequestTopic {

@@ -48,7 +48,7 @@ impl Fixture {
         fixture
     }
 
-    /// The error of each topic in the response to alice, who allows automatic creation.
+    /// Sends Metadata as alice with auto-creation allowed, and returns the error of each topic.
     fn metadata(&mut self, topics: Vec<MetadataRequestTopic>) -> Vec<ErrorCode> {
         let request = MetadataRequest { topics: Some(topics), ..Default::default() };
         let response = frame::exchange(&mut self.alice, 12, &request).unwrap();

@@ -1,11 +1,11 @@
-//! What clients trip over in groups: who is told what, with which code, and when. The list is `docs/pitfalls.md`.
+//! Group behavior that clients depend on: which member gets which error code, and when. See `docs/pitfalls.md`.
 
 use milena_tests::Flavor;
 
 use super::*;
 
-/// Pitfall 30: while a coordinator is being loaded a member that joins is sent to look for it again, which every client
-/// does, and not told of the loading, which some do not retry. Apache Kafka tells it.
+/// Pitfall 30: while the coordinator is loading, JoinGroup returns NOT_COORDINATOR, which every client retries. Apache Kafka
+/// returns COORDINATOR_LOAD_IN_PROGRESS, which some clients do not retry.
 #[test]
 fn joining_during_a_restart_is_never_told_of_loading() {
     let (mut broker, _) = start();
@@ -24,15 +24,15 @@ fn joining_during_a_restart_is_never_told_of_loading() {
     });
 }
 
-/// Pitfall 31: who joins without an id gets one first, from version 4, unless it is static from version 5; a static
-/// member that came back is so after the coordinator was killed too, and its double is fenced, by code 82, everywhere.
+/// Pitfall 31: from version 4, a member that joins without an id first gets one, unless it is static (from version 5). A static
+/// member that rejoined stays a member after the coordinator is killed. Every API fences its old instance with code 82.
 #[test]
 fn fencing_of_a_static_double_survives_a_killed_coordinator() {
     let (mut broker, topic_id) = start();
     let mut dynamic = Member::new(&broker);
     for version in 4..=9 {
-        let refused = dynamic.call(version, &dynamic.join_request());
-        assert_eq!((refused.error_code, refused.member_id.is_empty()), (79, false));
+        let rejected = dynamic.call(version, &dynamic.join_request());
+        assert_eq!((rejected.error_code, rejected.member_id.is_empty()), (79, false));
     }
     let mut old = Member::named(&broker, "truck-1");
     old.join(5);
@@ -59,7 +59,7 @@ fn fencing_of_a_static_double_survives_a_killed_coordinator() {
     }
 }
 
-/// Pitfall 32: a member that names another protocol than the one chosen is told so, from version 5 of SyncGroup.
+/// Pitfall 32: from version 5, SyncGroup returns an error if the member's protocol differs from the chosen one.
 #[test]
 fn sync_checks_the_protocol() {
     let (broker, _) = start();
@@ -76,7 +76,7 @@ fn sync_checks_the_protocol() {
     assert_eq!((synced.error_code, synced.assignment.as_ref()), (0, b"all".as_ref()));
 }
 
-/// Pitfall 33: a rebalance, an old generation and a stranger are three answers, to heartbeats as to commits.
+/// Pitfall 33: a rebalance, an old generation and an unknown member give three different errors, in heartbeats and in commits.
 #[test]
 fn rebalance_generation_and_stranger_are_told_apart() {
     let (broker, topic_id) = start();
@@ -84,27 +84,27 @@ fn rebalance_generation_and_stranger_are_told_apart() {
     first.join(9);
     let first_id = first.id.clone();
     first.sync(5, &[(&first_id, "both")]);
-    let told = |member: &mut Member| (member.heartbeat(), member.commit(9, topic_id, 1, None));
-    assert_eq!(told(&mut first), (ErrorCode::None, ErrorCode::None));
+    let errors = |member: &mut Member| (member.heartbeat(), member.commit(9, topic_id, 1, None));
+    assert_eq!(errors(&mut first), (ErrorCode::None, ErrorCode::None));
     first.generation -= 1;
-    assert_eq!(told(&mut first), (ErrorCode::IllegalGeneration, ErrorCode::IllegalGeneration));
+    assert_eq!(errors(&mut first), (ErrorCode::IllegalGeneration, ErrorCode::IllegalGeneration));
     first.generation += 1;
-    assert_eq!(told(&mut second), (ErrorCode::UnknownMemberId, ErrorCode::UnknownMemberId));
+    assert_eq!(errors(&mut second), (ErrorCode::UnknownMemberId, ErrorCode::UnknownMemberId));
     second.begin_join(9);
     eventually("the rebalance", PATIENCE, || {
         (first.heartbeat() == ErrorCode::RebalanceInProgress).then_some(())
     });
-    assert_eq!(told(&mut first), (ErrorCode::RebalanceInProgress, ErrorCode::None), "joining may commit");
+    assert_eq!(errors(&mut first), (ErrorCode::RebalanceInProgress, ErrorCode::None), "commit while joining");
     first.join(9);
     second.end_join(9);
-    let (beat, commit) = told(&mut first);
-    assert_eq!(commit, ErrorCode::RebalanceInProgress, "who has not synchronized may not");
+    let (beat, commit) = errors(&mut first);
+    assert_eq!(commit, ErrorCode::RebalanceInProgress, "a member cannot commit before SyncGroup");
     assert_eq!(beat, ErrorCode::None);
     first.generation -= 1;
-    assert_eq!(told(&mut first), (ErrorCode::IllegalGeneration, ErrorCode::IllegalGeneration));
+    assert_eq!(errors(&mut first), (ErrorCode::IllegalGeneration, ErrorCode::IllegalGeneration));
 }
 
-/// Pitfall 36: coordinators are found one by one and in batches, and groups are listed by those alone that have them.
+/// Pitfall 36: FindCoordinator works for single keys and for batches. A broker lists only the groups that it coordinates.
 #[test]
 fn coordinators_are_found_one_by_one_and_in_batches() {
     let (broker, _) = start();

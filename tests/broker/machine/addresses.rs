@@ -1,4 +1,4 @@
-//! Addresses that change while the broker runs, as load balancers and nodes of Kubernetes give them.
+//! Tests advertised addresses that change at runtime, as with Kubernetes load balancers and nodes.
 
 use std::fs;
 
@@ -11,41 +11,41 @@ use crate::PATIENCE;
 
 #[test]
 fn clients_are_told_new_addresses_without_a_restart() {
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let (address, properties) = node();
-    let file = folder.path().join("addresses");
+    let file = dir.path().join("addresses");
     fs::write(&file, "1.PLAINTEXT=first.example.org:9094\n").unwrap();
-    let mut command = broker(folder.path(), format!("{properties}advertised.listeners.file=addresses\n"));
+    let mut command = broker(dir.path(), format!("{properties}advertised.listeners.file=addresses\n"));
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
-    let told = || {
-        let answer = served(&address);
-        (answer.brokers[0].host.to_string(), answer.brokers[0].port)
+    let advertised = || {
+        let response = served(&address);
+        (response.brokers[0].host.to_string(), response.brokers[0].port)
     };
-    assert_eq!(told(), ("first.example.org".to_owned(), 9094));
+    assert_eq!(advertised(), ("first.example.org".to_owned(), 9094));
 
-    // Half of it is no address, and changes nothing.
+    // An address without a port is invalid and is ignored.
     fs::write(&file, "1.PLAINTEXT=second.example.org\n").unwrap();
     process.line_with("the last addresses stay", PATIENCE);
-    assert_eq!(told().0, "first.example.org");
+    assert_eq!(advertised().0, "first.example.org");
     fs::write(&file, "1.PLAINTEXT=second.example.org:9095\n").unwrap();
-    eventually("the second address", PATIENCE, || (told().1 == 9095).then_some(()));
+    eventually("the second address", PATIENCE, || (advertised().1 == 9095).then_some(()));
     fs::write(&file, "1.PLAINTEXT=\n").unwrap();
-    eventually("a listener that nobody is told of", PATIENCE, || {
+    eventually("a listener that is not advertised", PATIENCE, || {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let answer = frame::exchange(&mut frame::connect(&address).unwrap(), 12, &request).unwrap();
-        answer.brokers.is_empty().then_some(())
+        let response = frame::exchange(&mut frame::connect(&address).unwrap(), 12, &request).unwrap();
+        response.brokers.is_empty().then_some(())
     });
     assert!(process.terminate(PATIENCE).success());
 }
 
 #[test]
 fn a_file_of_addresses_that_is_not_there_stops_the_start() {
-    let folder = TempDir::new().unwrap();
-    let mut command = broker(folder.path(), format!("{}advertised.listeners.file=nowhere\n", node().1));
+    let dir = TempDir::new().unwrap();
+    let mut command = broker(dir.path(), format!("{}advertised.listeners.file=nowhere\n", node().1));
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
-    let status = eventually("an end", PATIENCE, || process.ended());
+    let status = eventually("the broker to exit", PATIENCE, || process.ended());
     assert!(!status.success());
     assert!(process.lines().iter().any(|line| line.contains("open nowhere")), "{:?}", process.lines());
 }

@@ -1,4 +1,4 @@
-//! Properties files and variables as people have them: what Kafka takes starts a broker, what it refuses starts none.
+//! Tests real-world properties files and variables. The broker starts if Kafka accepts the input, and fails if Kafka rejects it.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +10,13 @@ use tempfile::TempDir;
 use super::{broker, node, program, served};
 use crate::PATIENCE;
 
-/// A broker with `properties` ends, and names `reason`.
+/// Asserts that a broker with `properties` exits with an error that contains `reason`.
 fn refused(properties: &str, reason: &str) {
-    let folder = TempDir::new().unwrap();
-    let mut command = broker(folder.path(), properties);
+    let dir = TempDir::new().unwrap();
+    let mut command = broker(dir.path(), properties);
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
-    let status = eventually("an end", PATIENCE, || process.ended());
+    let status = eventually("the broker to exit", PATIENCE, || process.ended());
     assert!(!status.success(), "{reason}");
     assert!(process.lines().iter().any(|line| line.contains(reason)), "{reason}: {:?}", process.lines());
 }
@@ -62,16 +62,16 @@ fn files_start_the_same_broker_however_editors_save_them() {
     serves(&|text| text.replace('\n', " \t \n").into_bytes());
 }
 
-/// Starts a broker from a file that `save` writes, and finds its data where the file says.
+/// Starts a broker from a properties file encoded by `save`, and checks that it uses the configured data directory.
 fn serves(save: &dyn Fn(String) -> Vec<u8>) {
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let (address, properties) = node();
-    let mut command = broker(folder.path(), save(properties));
+    let mut command = broker(dir.path(), save(properties));
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
     process.line_with("broker started", PATIENCE);
     assert_eq!(&*served(&address).brokers[0].host, "127.0.0.1");
-    assert_eq!(folders(folder.path()), ["data"]);
+    assert_eq!(folders(dir.path()), ["data"]);
 }
 
 fn folders(path: &Path) -> Vec<String> {
@@ -79,13 +79,13 @@ fn folders(path: &Path) -> Vec<String> {
     entries.map(|entry| entry.file_name().into_string().unwrap()).collect()
 }
 
-/// As Bitnami's images name them.
+/// Uses the variable names of Bitnami's images.
 #[test]
 fn variables_of_other_images_are_obeyed() {
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let (client, controller) = (free_port().unwrap(), free_port().unwrap());
     let listeners = format!("PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}");
-    let mut command = program(folder.path());
+    let mut command = program(dir.path());
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0").envs([
         ("KAFKA_CFG_NODE_ID", "7"),
         ("KAFKA_CFG_PROCESS_ROLES", "broker,controller"),

@@ -1,5 +1,5 @@
-//! The sample files that Apache Kafka 4.3 ships in `config/`, line by line but for comments. A test puts free ports and a
-//! folder of its own into them, and nothing else.
+//! The sample files from `config/` in Apache Kafka 4.3, unchanged except for comments. The test replaces only the ports and the
+//! data directory.
 
 use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually};
@@ -62,16 +62,16 @@ log.dirs=/tmp/kraft-combined-logs
 num.recovery.threads.per.data.dir=1
 ";
 
-/// Each in its own folder, with the two ports of its cluster.
-fn start(folder: &TempDir, sample: &str, (client, controller): (u16, u16)) -> Process {
+/// Starts a node from a sample file, with its data in `dir` and the two ports of its cluster.
+fn start(dir: &TempDir, sample: &str, (client, controller): (u16, u16)) -> Process {
     let properties = [sample, COMMON].concat();
     let properties =
         properties.replace(":9092", &format!(":{client}")).replace(":9093", &format!(":{controller}"));
-    let properties = properties.replace("/tmp", &folder.path().to_string_lossy());
-    Process::start(broker(folder.path(), &properties)).unwrap()
+    let properties = properties.replace("/tmp", &dir.path().to_string_lossy());
+    Process::start(broker(dir.path(), &properties)).unwrap()
 }
 
-/// The broker comes first, and none of the processes was told where its pages are, nor which cluster it belongs to.
+/// The broker starts before its controller. No process has an HTTP address or a cluster id configured.
 #[test]
 fn kafkas_sample_files_start_two_clusters_on_one_machine() {
     let [a, b, c] = [(), (), ()].map(|()| TempDir::new().unwrap());
@@ -81,16 +81,16 @@ fn kafkas_sample_files_start_two_clusters_on_one_machine() {
     processes[0].line_with("waiting for a controller", PATIENCE);
     processes.extend([start(&b, CONTROLLER, separate), start(&c, SERVER, combined)]);
     let clusters = [(separate.0, 2), (combined.0, 1)].map(|(port, node)| {
-        let answer = served(&format!("127.0.0.1:{port}"));
-        let nodes: Vec<_> = answer.brokers.iter().map(|it| (it.node_id, &*it.host, it.port)).collect();
+        let response = served(&format!("127.0.0.1:{port}"));
+        let nodes: Vec<_> = response.brokers.iter().map(|it| (it.node_id, &*it.host, it.port)).collect();
         assert_eq!(nodes, [(node, "localhost", i32::from(port))]);
-        answer.cluster_id.unwrap()
+        response.cluster_id.unwrap()
     });
     assert_ne!(clusters[0], clusters[1]);
     for process in &mut processes {
         process.signal("TERM");
     }
     for process in &mut processes {
-        assert!(eventually("an end", PATIENCE, || process.ended()).success());
+        assert!(eventually("the process to exit", PATIENCE, || process.ended()).success());
     }
 }

@@ -1,4 +1,4 @@
-//! The requests to consumer groups.
+//! Request scripts for consumer groups.
 
 use milena_protocol::Message as _;
 use milena_protocol::messages::client_data::{
@@ -46,7 +46,7 @@ impl Stage {
         self.note(response);
     }
 
-    /// A heartbeat of a member that owns these partitions of `four`.
+    /// Sends a heartbeat that reports these partitions of `four` as owned.
     #[track_caller]
     fn owns(&self, request: Beat, partitions: &[i32]) {
         let topic = consumer_group_heartbeat::RequestTopicPartitions {
@@ -56,7 +56,7 @@ impl Stage {
         self.beat(&Beat { topic_partitions: Some(vec![topic]), ..request });
     }
 
-    /// Without the ids that the broker has made up.
+    /// Records the group description, without the member ids that the broker generated.
     #[track_caller]
     pub(super) fn describe(&self, group: &str) {
         let request = ConsumerGroupDescribeRequest {
@@ -127,7 +127,7 @@ impl Stage {
     }
 }
 
-fn malformed(stage: &Stage) {
+fn malformed(fixture: &Stage) {
     let good = || join("malformed", "a");
     let requests = [
         join("", "a"),
@@ -142,84 +142,84 @@ fn malformed(stage: &Stage) {
     requests
         .into_iter()
         .chain([1, -1, -2, -3].map(|epoch| beat("malformed", "a", epoch)))
-        .for_each(|it| stage.beat(&it));
-    stage.owns(good(), &[0]);
-    ["malformed", ""].into_iter().for_each(|group| stage.describe(group));
-    stage.note(stage.ask_at(0, &join("named", "")).member_id.map(|id| id.len()));
+        .for_each(|it| fixture.beat(&it));
+    fixture.owns(good(), &[0]);
+    ["malformed", ""].into_iter().for_each(|group| fixture.describe(group));
+    fixture.note(fixture.ask_at(0, &join("named", "")).member_id.map(|id| id.len()));
 }
 
-fn rebalance(stage: &Stage) {
+fn rebalance(fixture: &Stage) {
     let (group, a, b) =
         ("rebalance", |epoch| beat("rebalance", "a", epoch), |epoch| beat("rebalance", "b", epoch));
-    stage.commit(9, (group, "", -1), 0);
+    fixture.commit(9, (group, "", -1), 0);
     [join(group, "a"), a(2), a(3), a(1), b(2), join(group, "b"), a(2), a(2), b(3)]
         .iter()
-        .for_each(|it| stage.beat(it));
-    stage.owns(a(2), &[0, 1, 2]);
-    stage.describe(group);
-    stage.commit(9, (group, "a", 2), 3);
-    stage.owns(a(2), &[0, 1]);
-    stage.beat(&a(2));
-    stage.owns(a(2), &[0, 3]);
-    stage.owns(Beat { member_epoch: 2, ..join(group, "a") }, &[0, 1]);
-    stage.beat(&b(3));
-    stage.list(group);
+        .for_each(|it| fixture.beat(it));
+    fixture.owns(a(2), &[0, 1, 2]);
+    fixture.describe(group);
+    fixture.commit(9, (group, "a", 2), 3);
+    fixture.owns(a(2), &[0, 1]);
+    fixture.beat(&a(2));
+    fixture.owns(a(2), &[0, 3]);
+    fixture.owns(Beat { member_epoch: 2, ..join(group, "a") }, &[0, 1]);
+    fixture.beat(&b(3));
+    fixture.list(group);
     for (member, epoch) in [("a", 3), ("a", 2), ("a", 1), ("a", 4), ("b", 2), ("c", 3), ("", -1)] {
         [(9, 0), (9, 3), (8, 0)]
             .into_iter()
-            .for_each(|(version, index)| stage.commit(version, (group, member, epoch), index));
-        stage.offsets(group, Some(member), epoch);
+            .for_each(|(version, index)| fixture.commit(version, (group, member, epoch), index));
+        fixture.offsets(group, Some(member), epoch);
     }
     let topics = ["four", "two"].map(|name| offset_delete::OffsetDeleteRequestTopic {
         name: name.into(),
         partitions: vec![Default::default()],
     });
-    stage.show(&OffsetDeleteRequest { group_id: group.into(), topics: topics.into() });
-    stage.show(&DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() });
-    stage.delete(group);
-    stage.beat(&Beat {
+    fixture.show(&OffsetDeleteRequest { group_id: group.into(), topics: topics.into() });
+    fixture.show(&DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() });
+    fixture.delete(group);
+    fixture.beat(&Beat {
         subscribed_topic_names: Some(vec!["two".into()]),
         rack_id: Some("rack".into()),
         ..b(3)
     });
-    stage.owns(b(3), &[]);
+    fixture.owns(b(3), &[]);
     [join(group, "c"), join(group, "d"), join(group, "a"), beat(group, "c", -1), b(-1), b(-1)]
         .iter()
-        .for_each(|it| stage.beat(it));
-    stage.describe(group);
-    stage.beat(&a(-1));
-    stage.describe(group);
-    stage.offsets(group, None, -1);
-    stage.delete(group);
-    stage.offsets(group, None, -1);
-    stage.list(group);
+        .for_each(|it| fixture.beat(it));
+    fixture.describe(group);
+    fixture.beat(&a(-1));
+    fixture.describe(group);
+    fixture.offsets(group, None, -1);
+    fixture.delete(group);
+    fixture.offsets(group, None, -1);
+    fixture.list(group);
 }
 
-fn statics(stage: &Stage) {
+fn statics(fixture: &Stage) {
     let (group, named) = ("statics", |request| Beat { instance_id: Some("one".into()), ..request });
     [join(group, "a"), join(group, "b"), beat(group, "b", 2), beat(group, "a", -2)]
         .map(named)
         .iter()
-        .for_each(|it| stage.beat(it));
-    stage.describe(group);
+        .for_each(|it| fixture.beat(it));
+    fixture.describe(group);
     [join(group, "b"), beat(group, "a", 2), beat(group, "a", -1)]
         .map(named)
         .iter()
-        .for_each(|it| stage.beat(it));
-    stage.beat(&Beat { instance_id: Some("other".into()), ..beat(group, "b", 2) });
-    stage.commit(9, (group, "b", 1), 0);
-    stage.describe(group);
+        .for_each(|it| fixture.beat(it));
+    fixture.beat(&Beat { instance_id: Some("other".into()), ..beat(group, "b", 2) });
+    fixture.commit(9, (group, "b", 1), 0);
+    fixture.describe(group);
     let members = ["one", "other"]
         .map(|it| leave_group::MemberIdentity { group_instance_id: Some(it.into()), ..Default::default() });
-    stage.show(&LeaveGroupRequest { group_id: group.into(), members: members.into(), ..Default::default() });
-    stage.describe(group);
-    stage.note(stage.ask_at(3, &classic_join(group, "")).generation_id);
-    stage.list(group);
-    stage.offsets(group, None, -1);
+    fixture.show(&LeaveGroupRequest { group_id: group.into(), members: members.into(), ..Default::default() });
+    fixture.describe(group);
+    fixture.note(fixture.ask_at(3, &classic_join(group, "")).generation_id);
+    fixture.list(group);
+    fixture.offsets(group, None, -1);
 }
 
-/// Each valid expression matches `two` alone.
-fn patterns(stage: &Stage) {
+/// Each valid expression matches only the topic `two`.
+fn patterns(fixture: &Stage) {
     let valid = r"t.* (?:two)|(?:ou) \Qtwo\E (?i)TWO t\167o two|a{ two|{,3} \w{3} [t&&x]wo [[t]wo [[:alpha:]]wo \p{Ll}wo two|\< t[+--w]o []t]wo";
     let invalid = r"[ a)(b (?x)two \u0074wo (t)\1 t{1001} *two (?=t)two two\";
     for (number, pattern) in valid.split(' ').chain(invalid.split(' ')).enumerate() {
@@ -229,20 +229,20 @@ fn patterns(stage: &Stage) {
             subscribed_topic_regex: Some(pattern.into()),
             ..join(&group, "a")
         };
-        let joined = stage.ask(&request);
-        stage.note((pattern, &joined));
+        let joined = fixture.ask(&request);
+        fixture.note((pattern, &joined));
         if joined.error_code == 0 {
-            stage.await_epoch(beat(&group, "a", joined.member_epoch), 2);
+            fixture.await_epoch(beat(&group, "a", joined.member_epoch), 2);
         }
-        stage.describe(&group);
+        fixture.describe(&group);
     }
-    stage.beat(&Beat { subscribed_topic_regex: Some("".into()), ..beat("pattern-0", "a", 2) });
-    stage.describe("pattern-0");
+    fixture.beat(&Beat { subscribed_topic_regex: Some("".into()), ..beat("pattern-0", "a", 2) });
+    fixture.describe("pattern-0");
 }
 
-fn migration(stage: &Stage) {
+fn migration(fixture: &Stage) {
     let group = "migration";
-    let member = stage.ask(&classic_join(group, "")).member_id;
+    let member = fixture.ask(&classic_join(group, "")).member_id;
     let heartbeat = |generation_id| HeartbeatRequest {
         group_id: group.into(),
         member_id: member.clone(),
@@ -250,8 +250,8 @@ fn migration(stage: &Stage) {
         ..Default::default()
     };
     let rejoin = || {
-        let joined = stage.ask(&classic_join(group, &member));
-        stage.note((
+        let joined = fixture.ask(&classic_join(group, &member));
+        fixture.note((
             joined.error_code,
             joined.generation_id,
             joined.leader == member,
@@ -264,7 +264,7 @@ fn migration(stage: &Stage) {
         };
         let assignment = ConsumerProtocolAssignment { assigned_partitions: vec![all], user_data: None }
             .to_versioned_bytes(3);
-        stage.show(&SyncGroupRequest {
+        fixture.show(&SyncGroupRequest {
             group_id: group.into(),
             generation_id: joined.generation_id,
             member_id: member.clone(),
@@ -276,70 +276,70 @@ fn migration(stage: &Stage) {
         });
     };
     rejoin();
-    stage.beat(&beat(group, "~", 1));
-    stage.beat(&join(group, "~"));
-    stage.describe(group);
-    [1, 2].into_iter().for_each(|generation| stage.show(&heartbeat(generation)));
+    fixture.beat(&beat(group, "~", 1));
+    fixture.beat(&join(group, "~"));
+    fixture.describe(group);
+    [1, 2].into_iter().for_each(|generation| fixture.show(&heartbeat(generation)));
     rejoin();
-    stage.show(&heartbeat(2));
-    stage.beat(&beat(group, "~", 2));
-    [1, 2, 3].into_iter().for_each(|generation| stage.commit(8, (group, &member, generation), 0));
-    stage.note(
-        stage
+    fixture.show(&heartbeat(2));
+    fixture.beat(&beat(group, "~", 2));
+    [1, 2, 3].into_iter().for_each(|generation| fixture.commit(8, (group, &member, generation), 0));
+    fixture.note(
+        fixture
             .ask(&JoinGroupRequest { protocol_type: "connect".into(), ..classic_join(group, "") })
             .error_code,
     );
-    stage.describe(group);
-    stage.beat(&beat(group, "~", -1));
-    stage.note(eventually("a rebalance", PATIENCE, || {
-        Some(stage.ask(&heartbeat(2))).filter(|it| it.error_code != 0)
+    fixture.describe(group);
+    fixture.beat(&beat(group, "~", -1));
+    fixture.note(eventually("a rebalance", PATIENCE, || {
+        Some(fixture.ask(&heartbeat(2))).filter(|it| it.error_code != 0)
     }));
-    stage.list(group);
+    fixture.list(group);
     rejoin();
-    stage.offsets(group, None, -1);
+    fixture.offsets(group, None, -1);
 
     let named = |group| JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(group, "") };
-    stage.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "a") });
-    stage.note(stage.ask(&named("replaced")).generation_id);
-    stage.list("replaced");
-    stage.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "b") });
-    stage.ask(&JoinGroupRequest { protocol_type: "connect".into(), ..named("connect") });
-    stage.beat(&join("connect", "a"));
+    fixture.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "a") });
+    fixture.note(fixture.ask(&named("replaced")).generation_id);
+    fixture.list("replaced");
+    fixture.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "b") });
+    fixture.ask(&JoinGroupRequest { protocol_type: "connect".into(), ..named("connect") });
+    fixture.beat(&join("connect", "a"));
 }
 
-fn growth(stage: &Stage) {
-    stage.beat(&Beat { server_assignor: Some("uniform".into()), ..join("growth", "a") });
+fn growth(fixture: &Stage) {
+    fixture.beat(&Beat { server_assignor: Some("uniform".into()), ..join("growth", "a") });
     let topics =
         vec![create_partitions::CreatePartitionsTopic { name: "four".into(), count: 5, assignments: None }];
-    stage.ask(&CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false });
-    stage.await_epoch(beat("growth", "a", 2), 3);
-    stage.describe("growth");
+    fixture.ask(&CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false });
+    fixture.await_epoch(beat("growth", "a", 2), 3);
+    fixture.describe("growth");
 }
 
-/// A part of a rebalance in each turn, beside groups that are deleted or change their type.
-pub(super) fn goes_on(stage: &Stage, turn: usize) {
-    let (group, other) = ("moving", format!("other-{turn}"));
-    stage.describe(group);
-    match turn {
-        0 => [join(group, "a"), join(group, "b"), beat(group, "a", 2)].iter().for_each(|it| stage.beat(it)),
+/// Runs one part of a rebalance in each phase, while other groups are deleted or change their type.
+pub(super) fn goes_on(fixture: &Stage, phase: usize) {
+    let (group, other) = ("moving", format!("other-{phase}"));
+    fixture.describe(group);
+    match phase {
+        0 => [join(group, "a"), join(group, "b"), beat(group, "a", 2)].iter().for_each(|it| fixture.beat(it)),
         1 => {
-            stage.beat(&beat(group, "b", 3));
-            stage.owns(beat(group, "a", 2), &[0, 1]);
-            stage.beat(&join(group, "c"));
+            fixture.beat(&beat(group, "b", 3));
+            fixture.owns(beat(group, "a", 2), &[0, 1]);
+            fixture.beat(&join(group, "c"));
         }
         _ => [beat(group, "b", 3), beat(group, "c", 4), beat(group, "a", 3)]
             .iter()
-            .for_each(|it| stage.beat(it)),
+            .for_each(|it| fixture.beat(it)),
     }
-    stage.offsets(group, None, -1);
-    stage.commit(9, (group, "a", 2), 0);
-    stage.describe(group);
-    (0..turn).for_each(|earlier| stage.describe(&format!("other-{earlier}")));
-    stage.beat(&Beat { subscribed_topic_regex: Some("t.*".into()), ..join(&other, "a") });
-    stage.await_epoch(beat(&other, "a", 2), 3);
-    stage.beat(&beat(&other, "a", -1));
-    stage.delete(&other);
-    stage.beat(&Beat { instance_id: Some("one".into()), ..join(&other, "a") });
-    stage.ask(&JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(&other, "") });
-    stage.beat(&join(&other, "b"));
+    fixture.offsets(group, None, -1);
+    fixture.commit(9, (group, "a", 2), 0);
+    fixture.describe(group);
+    (0..phase).for_each(|earlier| fixture.describe(&format!("other-{earlier}")));
+    fixture.beat(&Beat { subscribed_topic_regex: Some("t.*".into()), ..join(&other, "a") });
+    fixture.await_epoch(beat(&other, "a", 2), 3);
+    fixture.beat(&beat(&other, "a", -1));
+    fixture.delete(&other);
+    fixture.beat(&Beat { instance_id: Some("one".into()), ..join(&other, "a") });
+    fixture.ask(&JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(&other, "") });
+    fixture.beat(&join(&other, "b"));
 }

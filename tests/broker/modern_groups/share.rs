@@ -1,4 +1,4 @@
-//! The requests to share groups, to the leaders of their partitions, and to share coordinators.
+//! Request scripts for share groups, share partition leaders and share coordinators.
 
 use std::cell::Cell;
 
@@ -45,7 +45,7 @@ impl Member<'_> {
         }
     }
 
-    /// Each acquired offset with its delivery count.
+    /// Sends the fetch and returns each acquired offset with its delivery count.
     fn acquire(&self, request: &ShareFetchRequest) -> Vec<(i64, i16)> {
         let partitions = self.stage.ask(request).responses.into_iter().flat_map(|topic| topic.partitions);
         let ranges = partitions.flat_map(|partition| partition.acquired_records);
@@ -54,7 +54,7 @@ impl Member<'_> {
             .collect()
     }
 
-    /// Fetches until records come. An odd number asks for exactly so many.
+    /// Fetches until records arrive. An odd `count` selects the acquire mode that limits the result to exactly `count` records.
     #[track_caller]
     fn fetch(&self, count: i32) -> Vec<(i64, i16)> {
         let acquired = eventually("records", PATIENCE, || {
@@ -130,7 +130,7 @@ impl Stage {
         self.show(&AlterShareGroupOffsetsRequest { group_id: group.into(), topics });
     }
 
-    /// The lag of each partition. Kafka stores a new start with the next change, so the starts may differ.
+    /// Records the lag of each partition. Start offsets may differ, because Kafka persists a new one only with the next change.
     #[track_caller]
     fn lags(&self, group: &str) {
         let groups =
@@ -150,37 +150,37 @@ impl Stage {
     }
 }
 
-fn membership(stage: &Stage) {
+fn membership(fixture: &Stage) {
     let group = "members";
-    stage.produce(4);
-    stage.show(&ShareGroupHeartbeatRequest { subscribed_topic_names: None, ..beat(group, "a", 0) });
+    fixture.produce(4);
+    fixture.show(&ShareGroupHeartbeatRequest { subscribed_topic_names: None, ..beat(group, "a", 0) });
     [beat(group, "", 0), beat("", "a", 0), beat(group, "a", 1), beat(group, "a", -2), beat("growth", "a", 0)]
         .iter()
-        .for_each(|it| stage.show(it));
-    let epoch = stage.join(group, "a");
+        .for_each(|it| fixture.show(it));
+    let epoch = fixture.join(group, "a");
     [beat(group, "a", epoch + 1), beat(group, "b", epoch), beat(group, "b", 0), beat(group, "a", epoch)]
         .iter()
-        .for_each(|it| stage.show(it));
-    [group, "growth", "none"].into_iter().for_each(|group| stage.describe_shared(group));
-    stage.describe(group);
-    stage.list(group);
-    stage.lags(group);
-    stage.commit(9, (group, "", -1), 0);
-    stage.offsets(group, None, -1);
-    stage.set_start(group, ("jobs", 0), 0);
-    stage.delete(group);
-    ["a", "b", "b"].into_iter().for_each(|member| stage.show(&beat(group, member, -1)));
-    stage.note(stage.ask(&consumer::classic_join(group, "")).error_code);
-    stage.describe_shared(group);
-    let member = stage.member(group, "a");
-    stage.note(member.acquire(&ShareFetchRequest { max_wait_ms: 2_000, ..member.request(10) }));
+        .for_each(|it| fixture.show(it));
+    [group, "growth", "none"].into_iter().for_each(|group| fixture.describe_shared(group));
+    fixture.describe(group);
+    fixture.list(group);
+    fixture.lags(group);
+    fixture.commit(9, (group, "", -1), 0);
+    fixture.offsets(group, None, -1);
+    fixture.set_start(group, ("jobs", 0), 0);
+    fixture.delete(group);
+    ["a", "b", "b"].into_iter().for_each(|member| fixture.show(&beat(group, member, -1)));
+    fixture.note(fixture.ask(&consumer::classic_join(group, "")).error_code);
+    fixture.describe_shared(group);
+    let member = fixture.member(group, "a");
+    fixture.note(member.acquire(&ShareFetchRequest { max_wait_ms: 2_000, ..member.request(10) }));
     member.close();
-    (0..3).for_each(|_| stage.produce(4));
+    (0..3).for_each(|_| fixture.produce(4));
 }
 
-fn deliveries(stage: &Stage) {
-    let (a, b) = (stage.member("deliveries", "a"), stage.member("deliveries", "b"));
-    stage.set_start(a.group, ("jobs", 0), 1);
+fn deliveries(fixture: &Stage) {
+    let (a, b) = (fixture.member("deliveries", "a"), fixture.member("deliveries", "b"));
+    fixture.set_start(a.group, ("jobs", 0), 1);
     a.fetch(4);
     assert_eq!(b.acquire(&ShareFetchRequest { max_bytes: 0, ..b.request(3) }), []);
     b.fetch(3);
@@ -199,7 +199,7 @@ fn deliveries(stage: &Stage) {
     a.acknowledge(1, 7, &[RENEW]);
     a.acknowledge(1, 5, &[ACCEPT, RELEASE, REJECT, ACCEPT, RELEASE]);
     [1, 2, 4].into_iter().for_each(|offset| a.acknowledge(offset, offset, &[ACCEPT]));
-    stage.lags(a.group);
+    fixture.lags(a.group);
     b.fetch(100);
     a.close();
     b.fetch(100);
@@ -210,15 +210,15 @@ fn deliveries(stage: &Stage) {
         acknowledge_types: vec![ACCEPT],
     });
     request.topics[0].partitions[0].acknowledgement_batches = all.into();
-    stage.show(&request);
-    stage.lags(a.group);
+    fixture.show(&request);
+    fixture.lags(a.group);
     b.close();
 }
 
-fn sessions(stage: &Stage) {
-    let member = stage.member("sessions", "a");
-    stage.set_start(member.group, ("jobs", 0), 12);
-    let code = |request| stage.note(stage.ask::<ShareFetchRequest>(&request).error_code);
+fn sessions(fixture: &Stage) {
+    let member = fixture.member("sessions", "a");
+    fixture.set_start(member.group, ("jobs", 0), 12);
+    let code = |request| fixture.note(fixture.ask::<ShareFetchRequest>(&request).error_code);
     [0, 1].into_iter().for_each(|_| member.acknowledge(12, 12, &[ACCEPT]));
     code(member.request(1));
     code(ShareFetchRequest { group_id: None, ..member.request(1) });
@@ -227,12 +227,12 @@ fn sessions(stage: &Stage) {
     member.close();
     member.fetch(4);
     code(ShareFetchRequest { share_session_epoch: 77, ..member.request(1) });
-    stage.reconnect();
-    stage.member(member.group, "b").fetch(4);
+    fixture.reconnect();
+    fixture.member(member.group, "b").fetch(4);
     // Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
-    if stage.broker.flavor() == Flavor::Milena {
-        let unknown = stage
-            .ask(&Member { topic_id: stage.id("missing"), ..stage.member(member.group, "c") }.request(1));
+    if fixture.broker.flavor() == Flavor::Milena {
+        let unknown = fixture
+            .ask(&Member { topic_id: fixture.id("missing"), ..fixture.member(member.group, "c") }.request(1));
         assert_eq!(
             unknown.responses[0].partitions[0].error_code,
             milena_protocol::ErrorCode::UnknownTopicId.code()
@@ -240,10 +240,10 @@ fn sessions(stage: &Stage) {
     }
 }
 
-/// Records that are released again and again come in smaller portions, and are given up.
-fn poison(stage: &Stage) {
-    let member = stage.member("poison", "a");
-    stage.set_start(member.group, ("jobs", 0), 12);
+/// Records that are released repeatedly are delivered in smaller batches, and are finally archived.
+fn poison(fixture: &Stage) {
+    let member = fixture.member("poison", "a");
+    fixture.set_start(member.group, ("jobs", 0), 12);
     loop {
         let acquired = member.fetch(100);
         member.acknowledge(acquired[0].0, acquired[acquired.len() - 1].0, &[RELEASE]);
@@ -251,11 +251,11 @@ fn poison(stage: &Stage) {
             break;
         }
     }
-    stage.note(member.acquire(&member.request(100)));
-    stage.lags(member.group);
+    fixture.note(member.acquire(&member.request(100)));
+    fixture.lags(member.group);
 }
 
-fn isolation(stage: &Stage) {
+fn isolation(fixture: &Stage) {
     let configs =
         [("share.isolation.level", "read_committed"), ("share.auto.offset.reset", "by_duration:P36500D")];
     let configs = configs.map(|(name, value)| incremental_alter_configs::AlterableConfig {
@@ -268,8 +268,8 @@ fn isolation(stage: &Stage) {
         resource_name: "committed".into(),
         configs: configs.into(),
     };
-    stage.show(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
-    stage.ask(&FindCoordinatorRequest {
+    fixture.show(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+    fixture.ask(&FindCoordinatorRequest {
         key_type: 1,
         coordinator_keys: vec!["writer".into()],
         ..Default::default()
@@ -277,30 +277,30 @@ fn isolation(stage: &Stage) {
     for end in [Some(false), Some(true), None] {
         let init = transactional::init("writer", 600_000);
         let begun = eventually("a producer", PATIENCE, || {
-            Some(stage.ask_at(5, &init)).filter(|it| it.error_code == 0)
+            Some(fixture.ask_at(5, &init)).filter(|it| it.error_code == 0)
         });
         let producer = (ProducerId(begun.producer_id), ProducerEpoch(begun.producer_epoch));
-        stage.ask_at(12, &transactional::produce("writer", "decided", producer, 0));
+        fixture.ask_at(12, &transactional::produce("writer", "decided", producer, 0));
         if let Some(is_commit) = end {
-            stage.ask(&transactional::end("writer", producer, is_commit));
+            fixture.ask(&transactional::end("writer", producer, is_commit));
         }
     }
-    stage.set_start("committed", ("decided", 0), -1);
-    let member = Member { topic_id: stage.id("decided"), ..stage.member("committed", "a") };
+    fixture.set_start("committed", ("decided", 0), -1);
+    let member = Member { topic_id: fixture.id("decided"), ..fixture.member("committed", "a") };
     let acquired = eventually("records", PATIENCE, || {
         Some(member.acquire(&member.request(100))).filter(|it| !it.is_empty())
     });
-    // Kafka hands out the markers too, at the odd offsets, and clients acknowledge them as gaps.
+    // Kafka also acquires the transaction markers, at the odd offsets. Clients acknowledge them as gaps.
     assert_eq!(Vec::from_iter(acquired.into_iter().filter(|(offset, _)| offset % 2 == 0)), [(2, 1)]);
 }
 
-fn administration(stage: &Stage) {
+fn administration(fixture: &Stage) {
     let group = "administered";
-    let forget = |group: &str, topic: &str| {
+    let delete_offsets = |group: &str, topic: &str| {
         let topics = vec![delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic {
             topic_name: topic.into(),
         }];
-        stage.show(&DeleteShareGroupOffsetsRequest { group_id: group.into(), topics });
+        fixture.show(&DeleteShareGroupOffsetsRequest { group_id: group.into(), topics });
     };
     let start = |topic: &str| {
         let topics = Some(vec![describe::DescribeShareGroupOffsetsRequestTopic {
@@ -308,28 +308,28 @@ fn administration(stage: &Stage) {
             partitions: vec![0],
         }]);
         let groups = vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics }];
-        stage.show(&DescribeShareGroupOffsetsRequest { groups });
+        fixture.show(&DescribeShareGroupOffsetsRequest { groups });
     };
-    forget(group, "jobs");
-    stage.lags(group);
+    delete_offsets(group, "jobs");
+    fixture.lags(group);
     [("jobs", 0), ("jobs", 9), ("missing", 0)]
         .into_iter()
-        .for_each(|partition| stage.set_start(group, partition, 3));
-    stage.set_start("growth", ("jobs", 0), 3);
+        .for_each(|partition| fixture.set_start(group, partition, 3));
+    fixture.set_start("growth", ("jobs", 0), 3);
     ["jobs", "two", "missing"].into_iter().for_each(start);
-    ["two", "missing", "jobs", "jobs"].into_iter().for_each(|topic| forget(group, topic));
+    ["two", "missing", "jobs", "jobs"].into_iter().for_each(|topic| delete_offsets(group, topic));
     start("jobs");
-    stage.set_start(group, ("jobs", 0), 5);
-    stage.delete(group);
+    fixture.set_start(group, ("jobs", 0), 5);
+    fixture.delete(group);
     start("jobs");
-    stage.list(group);
+    fixture.list(group);
 }
 
-fn states(stage: &Stage) {
+fn states(fixture: &Stage) {
     macro_rules! show {
         ($api:ident::{$request:ident, $topic:ident}, $($fields:tt)*) => {{
-            let topics = vec![$api::$topic { topic_id: stage.id("jobs"), partitions: vec![$api::PartitionData { partition: 0, $($fields)* }] }];
-            stage.show(&$request { group_id: "states".into(), topics });
+            let topics = vec![$api::$topic { topic_id: fixture.id("jobs"), partitions: vec![$api::PartitionData { partition: 0, $($fields)* }] }];
+            fixture.show(&$request { group_id: "states".into(), topics });
         }};
     }
     let read = |leader_epoch| show!(read_share_group_state::{ReadShareGroupStateRequest, ReadStateData}, leader_epoch);
@@ -357,17 +357,17 @@ fn states(stage: &Stage) {
     }
 }
 
-/// In each turn a member joins, and leaves a released record between finished ones.
-pub(super) fn goes_on(stage: &Stage, turn: usize) {
-    let member = stage.member("sharing", ["a", "b", "c"][turn]);
-    stage.produce(4);
-    if turn == 0 {
-        stage.set_start(member.group, ("jobs", 0), 0);
+/// In each phase a new member joins and leaves one released record between completed records.
+pub(super) fn goes_on(fixture: &Stage, phase: usize) {
+    let member = fixture.member("sharing", ["a", "b", "c"][phase]);
+    fixture.produce(4);
+    if phase == 0 {
+        fixture.set_start(member.group, ("jobs", 0), 0);
     }
-    stage.join(member.group, member.id);
-    stage.describe_shared(member.group);
+    fixture.join(member.group, member.id);
+    fixture.describe_shared(member.group);
     let acquired = member.fetch(100);
-    assert_eq!(acquired.len(), 4 + turn);
+    assert_eq!(acquired.len(), 4 + phase);
     for (offset, _) in acquired {
         member.acknowledge(
             offset,
@@ -375,11 +375,11 @@ pub(super) fn goes_on(stage: &Stage, turn: usize) {
             &[[ACCEPT, RELEASE, REJECT, ACCEPT][usize::try_from(offset % 4).unwrap()]],
         );
     }
-    stage.lags(member.group);
-    eventually("a log of the share coordinator that has lost its start", PATIENCE, || {
-        let starts = std::fs::read_to_string(stage.broker.data().join("log-start-offset-checkpoint")).ok()?;
+    fixture.lags(member.group);
+    eventually("pruning of the share coordinator log", PATIENCE, || {
+        let starts = std::fs::read_to_string(fixture.broker.data().join("log-start-offset-checkpoint")).ok()?;
         let is_pruned =
             starts.lines().any(|line| line.starts_with("__share_group_state") && !line.ends_with(" 0"));
-        (turn > 0 || is_pruned).then_some(())
+        (phase > 0 || is_pruned).then_some(())
     });
 }

@@ -1,5 +1,6 @@
-//! Each quota over time: no more than its limit gets through, and in `make quotas`, which watches a minute of each, no less
-//! either. Apache Kafka forgets what was used window by window, which makes it up to a tenth less exact.
+//! Measures each quota over time. The rate must not exceed the limit. `make quotas` measures each quota for one minute and also
+//! requires that the rate reaches the limit. Apache Kafka expires usage one whole window at a time, so it is up to 10% less
+//! exact.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,20 +12,20 @@ use milena_tests::{Process, java};
 
 use super::*;
 
-/// What one record of the performance tools takes in a request.
+/// The size in a request of one record from the performance tools.
 const RECORD_BYTES: f64 = 1_010.0;
-/// Both windows of a quota, as [`start`] sets them.
+/// The total length of both quota windows, as configured by [`start`].
 const BURST_SECONDS_MAX: f64 = 2.0;
-/// From this time on the limit has to be reached, too.
+/// If the measurement lasts at least this long, the rate must also reach the limit.
 const LONG: Duration = Duration::from_secs(30);
 
-/// How long to watch: `MILENA_QUOTA_SECONDS`.
+/// Returns the duration of a measurement, from `MILENA_QUOTA_SECONDS`.
 fn watched() -> Duration {
     let seconds = std::env::var("MILENA_QUOTA_SECONDS").ok();
     Duration::from_secs(seconds.map_or(3, |seconds| seconds.parse().unwrap()))
 }
 
-/// Watches `progress` once the burst is over, that of one second. It comes in steps of `step` at most.
+/// Checks the rate of `progress` after the initial one-second burst. `progress` increases by at most `step` at a time.
 fn assert_holds(broker: &TestBroker, limit: f64, step: f64, mut progress: impl FnMut() -> f64) {
     eventually("the end of the burst", PATIENCE, || (progress() >= 2.0 * limit).then_some(()));
     let (started, before) = (Instant::now(), progress());
@@ -33,7 +34,7 @@ fn assert_holds(broker: &TestBroker, limit: f64, step: f64, mut progress: impl F
     let allowed = limit * seconds;
     let tolerance = if broker.flavor() == Flavor::Kafka { 0.15 } else { 0.05 };
     eprintln!("{:.1} % of a limit of {limit} a second in {seconds:.1} s", 100.0 * passed / allowed);
-    // A client that a busy machine holds up earns another burst. A long watch is for a quiet machine.
+    // A client that is delayed by a busy machine can burst again. Long measurements assume a quiet machine.
     let burst = if watched() < LONG { limit * BURST_SECONDS_MAX } else { 0.0 };
     assert!(passed <= allowed * (1.0 + tolerance) + burst + step, "{passed} of {allowed}");
     assert!(watched() < LONG || passed >= allowed * (1.0 - tolerance), "{passed} of {allowed}");
@@ -62,7 +63,7 @@ fn java_producer_is_held_to_its_bytes() {
     let client = ["--command-property", "client.id=writer"];
     let _producer = performance(&broker, "Producer", &[&arguments[..], &client].concat());
     let mut watcher = Client::new(&broker, "watcher");
-    // Five requests may be on their way.
+    // Up to five requests may be in flight.
     assert_holds(&broker, LIMIT, 100_000.0, || end_offset(&mut watcher) as f64 * RECORD_BYTES);
 }
 
@@ -86,7 +87,7 @@ fn java_consumer_is_held_to_its_bytes() {
     });
 }
 
-/// Runs clients beside the watcher until it is done.
+/// Runs `clients` client threads until `watch` returns.
 fn beside<T>(clients: usize, client: impl Fn(&AtomicBool) + Sync, watch: impl FnOnce() -> T) -> T {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -100,7 +101,7 @@ fn beside<T>(clients: usize, client: impl Fn(&AtomicBool) + Sync, watch: impl Fn
     })
 }
 
-/// A metric of seconds, in percent of a second.
+/// Returns a metric that is measured in seconds, multiplied by 100 to match `request_percentage`.
 fn time_of(broker: &TestBroker, series: &str) -> f64 {
     let page = broker.metrics().unwrap();
     let seconds = page.lines().find_map(|line| line.strip_prefix(series)?.rsplit(' ').next());
@@ -132,16 +133,16 @@ fn changes_are_held_to_their_rate() {
     const LIMIT: f64 = 5.0;
     let broker = start(Flavor::wanted(), &[]);
     limit(&broker, ("client-id", "maker"), MUTATIONS, Some(LIMIT));
-    let made = AtomicU64::new(0);
+    let created = AtomicU64::new(0);
     let maker = |is_over: &AtomicBool| {
         let mut client = Client::new(&broker, "maker");
         while !is_over.load(Ordering::Relaxed) {
-            let number = made.load(Ordering::Relaxed);
-            let answer = client.ask(7, &topic(&format!("made-{number}"), 1));
-            made.fetch_add(u64::from(answer.topics[0].error_code == 0), Ordering::Relaxed);
+            let number = created.load(Ordering::Relaxed);
+            let response = client.ask(7, &topic(&format!("made-{number}"), 1));
+            created.fetch_add(u64::from(response.topics[0].error_code == 0), Ordering::Relaxed);
         }
     };
-    beside(1, maker, || assert_holds(&broker, LIMIT, 2.0, || made.load(Ordering::Relaxed) as f64));
+    beside(1, maker, || assert_holds(&broker, LIMIT, 2.0, || created.load(Ordering::Relaxed) as f64));
 }
 
 #[test]
@@ -150,12 +151,12 @@ fn connections_are_held_to_their_rate() {
     let broker = start(Flavor::wanted(), &[]);
     limit(&broker, ("ip", "127.0.0.1"), "connection_creation_rate", Some(LIMIT));
     let served = AtomicU64::new(0);
-    let visitor = |is_over: &AtomicBool| {
+    let connect_loop = |is_over: &AtomicBool| {
         while !is_over.load(Ordering::Relaxed) {
             let Ok(mut stream) = frame::connect(&broker.bootstrap()) else { continue };
-            let answer = frame::exchange(&mut stream, 0, &ApiVersionsRequest::default());
-            served.fetch_add(u64::from(answer.is_ok()), Ordering::Relaxed);
+            let response = frame::exchange(&mut stream, 0, &ApiVersionsRequest::default());
+            served.fetch_add(u64::from(response.is_ok()), Ordering::Relaxed);
         }
     };
-    beside(2, visitor, || assert_holds(&broker, LIMIT, 2.0, || served.load(Ordering::Relaxed) as f64));
+    beside(2, connect_loop, || assert_holds(&broker, LIMIT, 2.0, || served.load(Ordering::Relaxed) as f64));
 }

@@ -1,4 +1,4 @@
-//! Compacted topics: what producers wrote last under each key stays at its offset, and Kafka's tools find nothing wrong.
+//! Tests compacted topics: the last record of each key keeps its offset, and Kafka's tools find no errors in the files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,10 +16,10 @@ use milena_tests::{dump, java};
 
 use super::*;
 
-/// Cleaning begins as soon as there is anything to clean.
+/// Settings that start log cleaning as soon as there is anything to clean.
 const EAGER: &[(&str, &str)] =
     &[("log.cleaner.backoff.ms", "50"), ("log.cleaner.min.cleanable.ratio", "0.01")];
-/// Every batch that is a second younger than the one before begins a segment.
+/// A batch whose timestamp is one second later than the previous batch starts a new segment.
 const COMPACTED: &[(&str, &str)] =
     &[("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
 
@@ -64,7 +64,7 @@ impl Client {
         }
     }
 
-    /// Writes one batch, half a minute after the one before, and notes it.
+    /// Writes one batch with a timestamp at least 30 s after the previous one, and adds its records to `written`.
     fn write(
         &mut self,
         builder: BatchBuilder,
@@ -91,13 +91,13 @@ fn keyed(mut builder: BatchBuilder, timestamp: i64, records: &[(&str, Option<&st
     builder.build()
 }
 
-/// The last record of every key below `active`, and everything from there on.
+/// Returns the expected contents after compaction: the last record of each key below `active`, and all records from `active` on.
 fn compacted(written: &Contents, active: i64) -> Contents {
     let last: BTreeMap<&str, i64> =
         written.range(..active).map(|(offset, (key, _))| (key.as_str(), *offset)).collect();
     let stays = |offset: i64, key: &str| offset >= active || last[key] == offset;
-    let kept = written.iter().filter(|(offset, (key, _))| stays(**offset, key));
-    kept.map(|(offset, record)| (*offset, record.clone())).collect()
+    let retained = written.iter().filter(|(offset, (key, _))| stays(**offset, key));
+    retained.map(|(offset, record)| (*offset, record.clone())).collect()
 }
 
 fn await_contents(client: &mut Client, what: &str, expected: &Contents) {
@@ -131,9 +131,9 @@ fn compacted_topic_keeps_the_last_record_of_every_key() {
 
     assert_eq!(client.list(7, -2).offset, 0, "the log start stays where it was");
     let retried = keyed(idempotent(0), START_MS, &[("p", Some("1")), ("p", Some("2"))]);
-    assert_eq!(client.produce(&retried), first, "a retry is known");
+    assert_eq!(client.produce(&retried), first, "a retry is deduplicated");
     let next = client.write(idempotent(2), &[("p", Some("3"))], &mut written);
-    assert_eq!(next, active + 2, "the producer goes on");
+    assert_eq!(next, active + 2, "the producer can continue");
     let expected = compacted(&written, next);
     await_contents(&mut client, "the next cleaning", &expected);
     for stop in [TestBroker::stop, TestBroker::kill] {
@@ -154,12 +154,12 @@ fn tombstones_go_when_their_time_is_over() {
     let mut written = Contents::new();
     client.write(BatchBuilder::default(), &[("a", Some("1")), ("b", Some("1"))], &mut written);
     client.write(BatchBuilder::default().compression(Compression::Zstd), &[("a", None)], &mut written);
-    // A cleaning marks the tombstone, another one removes it.
+    // One cleaning pass marks the tombstone, and a later pass removes it.
     eventually("a topic without the tombstone", PATIENCE, || {
         client.write(BatchBuilder::default(), &[("c", Some("1"))], &mut written);
         let found = client.contents();
         let is_gone = found.values().all(|(key, _)| key != "a");
-        assert!(is_gone || found.contains_key(&2), "the tombstone outlives what it deletes: {found:?}");
+        assert!(is_gone || found.contains_key(&2), "the tombstone must outlive the record that it deletes: {found:?}");
         assert!(found.contains_key(&1));
         is_gone.then_some(())
     });
@@ -178,11 +178,11 @@ fn java_clients_write_and_read_a_compacted_topic() {
         ["--bootstrap-server", &bootstrap, "--topic", TOPIC, "--batch-size", "200", "--producer-property"];
     let arguments = [&producer[..], &["linger.ms=0", "--compression-codec", "lz4"], &properties].concat();
     java::tool_with_input("org.apache.kafka.tools.ConsoleProducer", &arguments, &lines).unwrap();
-    // Younger than what the producer wrote, so that its segment ends.
+    // Use a later timestamp than the producer's records, so that the segment rolls.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let end = keyed(BatchBuilder::default(), now as i64 + 60_000, &[("end", Some("end"))]);
     assert_eq!(client.produce(&end), 400);
-    // One record of each truck, and the end: nothing is left to be cleaned while the consumer reads.
+    // Wait for one record per truck plus the end record, so that no cleaning happens while the consumer reads.
     let few =
         eventually("a compacted topic", PATIENCE, || Some(client.contents()).filter(|it| it.len() == 7 + 1));
     let consumer = ["--bootstrap-server", &bootstrap, "--topic", TOPIC, "--from-beginning", "--max-messages"];
@@ -217,7 +217,7 @@ fn record_without_a_key_is_refused() {
 
 const COMMITS: i64 = 700;
 
-/// What a commit carries beside the offset, so that a few of them fill a segment.
+/// Returns large commit metadata, so that a few commits fill a segment.
 fn metadata(offset: i64) -> String {
     format!("{offset:04000}")
 }
@@ -239,7 +239,7 @@ fn commit(client: &mut Client, offset: i64) {
     });
 }
 
-/// The offset and metadata that the group has committed.
+/// Returns the offset and metadata that the group has committed.
 fn committed(client: &mut Client) -> (i64, Option<String>) {
     let topic =
         OffsetFetchRequestTopics { name: TOPIC.into(), partition_indexes: vec![0], ..Default::default() };
@@ -249,7 +249,7 @@ fn committed(client: &mut Client) -> (i64, Option<String>) {
         ..Default::default()
     };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-    eventually("an answer of the coordinator", PATIENCE, || {
+    eventually("a response from the coordinator", PATIENCE, || {
         let response = frame::exchange(&mut client.stream, 8, &request).unwrap();
         let group = &response.groups[0];
         (group.error_code == 0).then(|| {
@@ -272,9 +272,9 @@ fn offsets_of_groups_do_not_pile_up() {
     });
     client.produce(&mk_batch(0, 1, Compression::None));
     (0..COMMITS).for_each(|offset| commit(&mut client, offset));
-    let folder = broker.data().join("__consumer_offsets-0");
+    let dir = broker.data().join("__consumer_offsets-0");
     let size = || -> u64 {
-        let entries = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap());
+        let entries = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap());
         let logs = entries.filter(|entry| entry.path().extension().is_some_and(|ending| ending == "log"));
         logs.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
     };

@@ -1,4 +1,4 @@
-//! What clients trip over in the log: epochs, times, sequences, codecs, old formats. The list is `docs/pitfalls.md`.
+//! Log behavior that clients depend on: epochs, timestamps, sequences, codecs and old formats. See `docs/pitfalls.md`.
 
 use std::io::{Read as _, Write as _};
 
@@ -20,14 +20,14 @@ impl Client {
         (ErrorCode::from(response.error_code), response.base_offset)
     }
 
-    /// The error of a metadata request for this topic id.
+    /// Returns the error code of a Metadata request for this topic id.
     fn metadata_by_id(&mut self, topic_id: Uuid) -> ErrorCode {
         let topic = MetadataRequestTopic { topic_id, name: None };
         let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
         ErrorCode::from(frame::exchange(&mut self.stream, 12, &request).unwrap().topics[0].error_code)
     }
 
-    /// Error and leader epoch of a fetch by somebody who believes in `epoch`.
+    /// Returns the error code of a fetch with `epoch` as its current leader epoch.
     fn fetch_in(&mut self, epoch: i32) -> ErrorCode {
         code(&self.fetch(12, |request| request.topics[0].partitions[0].current_leader_epoch = epoch))
     }
@@ -56,7 +56,7 @@ impl Client {
         assert_eq!(response.topics[0].error_code, 0);
     }
 
-    /// Sets a value of the topic.
+    /// Sets a topic config.
     fn set(&mut self, key: &str, value: &str) {
         let config = AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) };
         let resource =
@@ -82,7 +82,7 @@ impl Client {
     }
 }
 
-/// Pitfall 7: the id of a deleted topic is unknown, for good, also when its name lives again.
+/// Pitfall 7: the id of a deleted topic stays unknown, even if a new topic has the same name.
 #[test]
 fn id_of_a_deleted_topic_stays_unknown() {
     let broker = TestBroker::start().unwrap();
@@ -105,8 +105,8 @@ fn id_of_a_deleted_topic_stays_unknown() {
     assert_eq!(client.produced(&batch), (ErrorCode::None, 0));
 }
 
-/// Pitfalls 9 and 10: a new term of leadership is a new epoch, told alike by each API that tells it, and a client of
-/// an older or newer one hears which it is before anything is read.
+/// Pitfalls 9 and 10: each new leadership has a new epoch, and all APIs report the same epoch. A fetch with an older or newer
+/// epoch gets the matching error before anything is read.
 #[test]
 fn leader_epoch_grows_with_each_term_and_is_checked_first() {
     let mut broker = TestBroker::start().unwrap();
@@ -130,7 +130,7 @@ fn leader_epoch_grows_with_each_term_and_is_checked_first() {
             request.topics[0].partitions[0].current_leader_epoch = epoch - 1;
             request.topics[0].partitions[0].fetch_offset = 99;
         });
-        assert_eq!(code(&data), ErrorCode::FencedLeaderEpoch, "before the offset is looked at");
+        assert_eq!(code(&data), ErrorCode::FencedLeaderEpoch, "the epoch is checked before the offset");
         client.produce(&mk_batch(0, 1, Compression::None));
         let records = client.fetch(12, |_| {}).records.unwrap().into_bytes().unwrap();
         let last = batches(records).map(Result::unwrap).last().unwrap();
@@ -140,7 +140,7 @@ fn leader_epoch_grows_with_each_term_and_is_checked_first() {
     assert!(epochs.is_sorted_by(|one, next| one < next), "{epochs:?}");
 }
 
-/// Pitfall 12: an answer with an error has an empty set of records, not a null one, at every version, in its bytes.
+/// Pitfall 12: in every version, a partition with an error has empty records on the wire, not null records.
 #[test]
 fn records_of_an_error_are_empty_not_null() {
     let broker = TestBroker::start().unwrap();
@@ -155,8 +155,8 @@ fn records_of_an_error_are_empty_not_null() {
     }
 }
 
-/// Pitfall 15: compaction leaves offsets as they are and a producer's last batch, be it empty; whoever follows the batches
-/// from any offset arrives at the end.
+/// Pitfall 15: compaction preserves offsets, and keeps a producer's last batch even if it is empty. A reader that follows the
+/// batches from any offset reaches the log end.
 #[test]
 fn readers_of_a_compacted_log_arrive_at_its_end() {
     let settings = [("log.cleaner.backoff.ms", "50"), ("log.cleaner.min.cleanable.ratio", "0.01")];
@@ -187,8 +187,8 @@ fn readers_of_a_compacted_log_arrive_at_its_end() {
         batches(records).map(Result::unwrap).find(|batch| batch.header().count == 0)
     });
     let header = empty.header();
-    assert_eq!((header.base_offset.0, header.last_offset().0), (2, 3), "its offsets are its own");
-    assert_eq!((header.producer_id, header.base_sequence), (id, 0), "the producer is known by it");
+    assert_eq!((header.base_offset.0, header.last_offset().0), (2, 3), "the empty batch keeps its offsets");
+    assert_eq!((header.producer_id, header.base_sequence), (id, 0), "the empty batch keeps the producer state");
     for start in 0..8 {
         let mut position = start;
         while position < 8 {
@@ -202,7 +202,7 @@ fn readers_of_a_compacted_log_arrive_at_its_end() {
     }
 }
 
-/// Pitfall 19: the first record at or after a time, exact to the record, also where times are not in order.
+/// Pitfall 19: ListOffsets returns exactly the first record at or after a timestamp, even if timestamps are out of order.
 #[test]
 fn times_are_found_to_the_record_even_out_of_order() {
     let broker = TestBroker::start().unwrap();
@@ -220,24 +220,24 @@ fn times_are_found_to_the_record_even_out_of_order() {
             let found = client.list(version, timestamp);
             (found.timestamp, found.offset)
         };
-        assert_eq!(offset(10), (10, 0), "a time is its own first");
+        assert_eq!(offset(10), (10, 0), "an equal timestamp matches");
         assert_eq!(offset(11), (50, 1));
         assert_eq!(offset(50), (50, 1));
         assert_eq!(offset(51), (60, 4));
-        assert_eq!(offset(61), (-1, -1), "no match is -1 twice");
+        assert_eq!(offset(61), (-1, -1), "both fields are -1 without a match");
     }
     let found = client.list(7, -3);
-    assert_eq!((found.timestamp, found.offset), (60, 4), "the first of the latest");
+    assert_eq!((found.timestamp, found.offset), (60, 4), "the first record with the maximum timestamp");
 }
 
-/// Pitfall 22: the last five batches of a producer are known; a retry of one has its first offset, what is older or
-/// ahead is out of order.
+/// Pitfall 22: the broker tracks a producer's last five batches. A retry of one of them returns its original offset. An older
+/// sequence or a gap is out of order.
 #[test]
 fn five_batches_of_a_producer_are_remembered() {
     let mut broker = TestBroker::start().unwrap();
     let mut client = Client::of_leader(&broker);
     let id = client.producer_id();
-    // Apache Kafka forgets producers whose records are old when it starts.
+    // At startup, Apache Kafka expires producers whose records have old timestamps.
     let timestamp = Timestamp(now_ms());
     let batch = |sequence| {
         let mut builder = BatchBuilder::default().producer(id, ProducerEpoch(0), sequence);
@@ -262,7 +262,7 @@ fn five_batches_of_a_producer_are_remembered() {
     broker.restart().unwrap();
     client.stream = frame::connect(&broker.bootstrap()).unwrap();
     client.await_leader();
-    // Apache Kafka has a snapshot by then, which holds one batch of each.
+    // Apache Kafka restarts from a producer snapshot, which holds only the last batch of each producer.
     check(&mut client, if broker.flavor() == Flavor::Kafka { &[10] } else { &[2, 4, 6, 8, 10] });
     assert_eq!(client.produced(&batch(12)), (ErrorCode::None, 12));
 }
@@ -272,8 +272,8 @@ fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap()
 }
 
-/// Pitfall 23: the state of an idle producer expires, by the broker's clock where records carry no time, and its next
-/// batch is accepted at any sequence.
+/// Pitfall 23: the state of an idle producer expires. The broker's clock is used if the records have no timestamp. The producer's
+/// next batch is then accepted with any sequence.
 #[test]
 fn idle_producer_goes_on_after_its_state_expired() {
     let settings =
@@ -287,14 +287,14 @@ fn idle_producer_goes_on_after_its_state_expired() {
         builder.build()
     };
     assert_eq!(client.produced(&batch(0)), (ErrorCode::None, 0));
-    assert_eq!(client.produced(&batch(1)), (ErrorCode::None, 1), "no time is not an old time");
-    eventually("the end of the producer's state", PATIENCE, || {
+    assert_eq!(client.produced(&batch(1)), (ErrorCode::None, 1), "a missing timestamp is not treated as old");
+    eventually("expiry of the producer state", PATIENCE, || {
         (client.active_producers() == 0).then_some(())
     });
     assert_eq!(client.produced(&batch(17)), (ErrorCode::None, 2));
 }
 
-/// Pitfall 38: a record without a key is refused where logs are compacted, a large batch where the topic says so.
+/// Pitfall 38: a compacted topic rejects records without a key, and a topic rejects batches above `max.message.bytes`.
 #[test]
 fn topics_refuse_what_their_configuration_forbids() {
     let broker = TestBroker::start().unwrap();
@@ -314,10 +314,10 @@ fn topics_refuse_what_their_configuration_forbids() {
     assert_eq!(client.produce_to("small", with(None, Compression::None, 100)), ErrorCode::None);
     assert_eq!(client.produce_to("small", with(None, Compression::None, 200)), ErrorCode::MessageTooLarge);
     let compressed = with(None, Compression::Gzip, 1000);
-    assert_eq!(client.produce_to("small", compressed), ErrorCode::None, "what is sent counts");
+    assert_eq!(client.produce_to("small", compressed), ErrorCode::None, "the compressed size counts");
 }
 
-/// Pitfall 42: what a producer compressed comes back byte for byte, in its own framing of snappy too.
+/// Pitfall 42: compressed batches are returned byte for byte, including the producer's snappy framing.
 #[test]
 fn batches_come_back_as_they_were_compressed() {
     let broker = TestBroker::start().unwrap();
@@ -340,7 +340,7 @@ fn batches_come_back_as_they_were_compressed() {
     }
 }
 
-/// A batch's records as an LZ4 frame of stored blocks, with the flags of the frame and the checksum of its header.
+/// Wraps a batch's records in an LZ4 frame of uncompressed blocks, with the given frame flags and header checksum.
 fn lz4_frame(payload: &[u8], flags: u8, checksum: u8) -> Vec<u8> {
     const STORED: u32 = 1 << 31;
     const LARGEST_BLOCK_64_KIB: u8 = 0x40;
@@ -349,7 +349,7 @@ fn lz4_frame(payload: &[u8], flags: u8, checksum: u8) -> Vec<u8> {
     [&header[..], &length.to_le_bytes(), payload, &[0; 4]].concat()
 }
 
-/// Pitfall 42: LZ4 frames whose blocks depend on each other are refused, for the Java client cannot read them.
+/// Pitfall 42: LZ4 frames with dependent blocks are rejected, because the Java client cannot read them.
 #[test]
 fn lz4_that_the_java_client_cannot_read_is_refused() {
     let broker = TestBroker::start().unwrap();
@@ -358,15 +358,15 @@ fn lz4_that_the_java_client_cannot_read_is_refused() {
     let independent = lz4_frame(&plain.payload(), 0x60, 0x82);
     assert_eq!(client.produced(&with_block(&plain, Compression::Lz4, &independent)), (ErrorCode::None, 0));
     let dependent = lz4_frame(&plain.payload(), 0x40, 0xc0);
-    let refused = client.produced(&with_block(&plain, Compression::Lz4, &dependent));
-    // Apache Kafka refuses it by accident.
+    let rejected = client.produced(&with_block(&plain, Compression::Lz4, &dependent));
+    // Apache Kafka rejects the batch only by accident.
     let kafka = broker.flavor() == Flavor::Kafka;
-    assert_eq!(refused.0, if kafka { ErrorCode::UnknownServerError } else { ErrorCode::CorruptMessage });
+    assert_eq!(rejected.0, if kafka { ErrorCode::UnknownServerError } else { ErrorCode::CorruptMessage });
     assert_eq!(client.fetch(13, |_| {}).high_watermark, 20);
 }
 
-/// The batch with its records as one raw block of snappy, as librdkafka and others without snappy-java write it. The
-/// block is a literal: what matters is that nothing frames it.
+/// Returns the batch with its records as one raw snappy block, as written by librdkafka and other clients without snappy-java.
+/// The block is a single literal, because the test only needs it to have no framing.
 fn raw_snappy(plain: &RecordBatch) -> RecordBatch {
     let payload = plain.payload();
     let length = u16::try_from(payload.len()).unwrap();
@@ -378,7 +378,7 @@ fn raw_snappy(plain: &RecordBatch) -> RecordBatch {
     with_block(plain, Compression::Snappy, &block)
 }
 
-/// The batch with another block of records, said to be compressed.
+/// Returns the batch with `block` as its records and `codec` in its attributes.
 fn with_block(plain: &RecordBatch, codec: Compression, block: &[u8]) -> RecordBatch {
     const BLOCK_AT: usize = 61;
     let mut bytes = [&plain.bytes()[..BLOCK_AT], block].concat();
@@ -390,7 +390,7 @@ fn with_block(plain: &RecordBatch, codec: Compression, block: &[u8]) -> RecordBa
     RecordBatch::take(&mut bytes.into()).unwrap()
 }
 
-/// Pitfall 46: formats before batches are refused, with a code, and the connection goes on.
+/// Pitfall 46: the message formats v0 and v1 are rejected with an error code, and the connection stays open.
 #[test]
 fn messages_of_old_formats_are_refused() {
     let broker = TestBroker::start().unwrap();
@@ -419,8 +419,8 @@ fn messages_of_old_formats_are_refused() {
     assert_eq!(client.produced(&mk_batch(0, 1, Compression::None)), (ErrorCode::None, 0));
 }
 
-/// Pitfall 45: answers leave in the order of the requests, with many batches in flight; `acks=0` has no answer, and
-/// its error closes the connection.
+/// Pitfall 45: responses are sent in request order, even with many batches in flight. An `acks=0` request gets no response, and
+/// an error closes its connection.
 #[test]
 fn answers_keep_the_order_of_requests() {
     let broker = TestBroker::start().unwrap();
@@ -443,10 +443,10 @@ fn answers_keep_the_order_of_requests() {
     let expected: Vec<i32> = (100..=120).filter(|id| id % 2 == 0).collect();
     let mut base_offsets = Vec::new();
     for id in &expected {
-        let answer = frame::read_frame(&mut client.stream).unwrap();
-        assert_eq!(answer[..4], id.to_be_bytes());
+        let bytes = frame::read_frame(&mut client.stream).unwrap();
+        assert_eq!(bytes[..4], id.to_be_bytes());
         if (101..120).contains(id) {
-            let response = milena_protocol::frames::decode_response::<ProduceRequest>(answer, 9).unwrap();
+            let response = milena_protocol::frames::decode_response::<ProduceRequest>(bytes, 9).unwrap();
             base_offsets.push(response.responses[0].partition_responses[0].base_offset);
         }
     }
@@ -454,5 +454,5 @@ fn answers_keep_the_order_of_requests() {
     client.stream.write_all(&frame::request_bytes(121, 9, &produce(0, 7))).unwrap();
     let mut rest = Vec::new();
     client.stream.read_to_end(&mut rest).unwrap();
-    assert!(rest.is_empty(), "closed without an answer");
+    assert!(rest.is_empty(), "closed without a response");
 }

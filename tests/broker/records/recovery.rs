@@ -1,12 +1,13 @@
-//! What a start reads of the logs: nothing after a stop in order, what follows the recovery point after a crash.
+//! Tests how much log data is scanned at startup: none after a clean shutdown, and the data after the recovery point after a
+//! crash.
 
 use std::fs;
 
 use super::*;
 
-/// Bytes of one record; a batch of one is nearly as large as batches may be.
+/// Size of one record. A batch with one such record is close to the maximum batch size.
 const RECORD_BYTES: usize = 900_000;
-/// Together larger than what may lie between a recovery point and the end.
+/// Enough records to exceed the maximum distance between the recovery point and the log end.
 const RECORDS: i64 = 20;
 
 fn fill_large(client: &mut Client) {
@@ -29,7 +30,7 @@ fn scanned_bytes(broker: &TestBroker) -> u64 {
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// The line of the topic's partition in a file beside the logs.
+/// Returns the offset of the topic's partition in a checkpoint file.
 fn checkpoint(broker: &TestBroker, file: &str) -> Option<i64> {
     let text = fs::read_to_string(broker.data().join(file)).ok()?;
     text.lines().find_map(|line| line.strip_prefix(&format!("{TOPIC} 0 "))?.parse().ok())
@@ -54,7 +55,7 @@ fn crash_makes_the_next_start_read_what_follows_the_recovery_point() {
     broker.kill();
     broker.restart().unwrap();
     let scanned = scanned_bytes(&broker);
-    // From the last index entry before the point: one more batch.
+    // The scan starts at the last index entry before the recovery point, which adds one batch.
     let bound = (RECORDS - point + 2) as u64 * (RECORD_BYTES as u64 + 1_000);
     assert!(
         scanned > 0 && scanned <= bound && scanned < size / 2,
@@ -65,7 +66,7 @@ fn crash_makes_the_next_start_read_what_follows_the_recovery_point() {
     assert_eq!(client.produce(&mk_batch(RECORDS, 1, Compression::None)), RECORDS);
     broker.stop();
     broker.restart().unwrap();
-    assert_eq!(scanned_bytes(&broker), 0, "nothing is read after a stop in order");
+    assert_eq!(scanned_bytes(&broker), 0, "nothing is read after a clean shutdown");
     let mut client = reconnect(&broker, client);
     let found = client.list(7, START_MS + RECORDS - 1);
     assert_eq!((found.offset, found.timestamp), (RECORDS - 1, START_MS + RECORDS - 1));
@@ -73,5 +74,5 @@ fn crash_makes_the_next_start_read_what_follows_the_recovery_point() {
     assert_eq!(ranges(&last), [(RECORDS, RECORDS)]);
     broker.kill();
     broker.restart().unwrap();
-    assert!(scanned_bytes(&broker) <= 2 * RECORD_BYTES as u64, "the stop was a recovery point too");
+    assert!(scanned_bytes(&broker) <= 2 * RECORD_BYTES as u64, "the shutdown also set the recovery point");
 }

@@ -1,4 +1,4 @@
-//! What followers, consumers after a leader change, and operators' tools ask of a partition.
+//! Tests the partition APIs that followers, admin tools, and consumers after a leader change use.
 
 use milena_protocol::messages::create_topics::CreatableTopicConfig;
 use milena_protocol::messages::delete_records::{
@@ -19,7 +19,7 @@ use milena_tests::Flavor;
 use super::*;
 
 impl Client {
-    /// Error code, epoch and end offset.
+    /// Sends OffsetForLeaderEpoch. Returns the error code, epoch and end offset.
     fn end_of_epoch(
         &mut self,
         version: i16,
@@ -35,7 +35,7 @@ impl Client {
         (ErrorCode::from(end.error_code), end.leader_epoch, end.end_offset)
     }
 
-    /// Error code and low watermark.
+    /// Sends DeleteRecords. Returns the error code and low watermark.
     fn delete_records(&mut self, version: i16, topic: &str, offset: i64) -> (ErrorCode, i64) {
         let partition = DeleteRecordsPartition { partition_index: 0, offset };
         let topic = DeleteRecordsTopic { name: topic.into(), partitions: vec![partition] };
@@ -91,10 +91,10 @@ fn leader_epochs_end_where_the_next_one_begins() {
         assert_eq!(end(current), (ErrorCode::None, current, 5), "version {version}");
         assert_eq!(end(current + 1), (ErrorCode::None, -1, -1));
         assert_eq!(end(-1), (ErrorCode::None, -1, -1));
-        let mut believing =
+        let mut with_current_epoch =
             |epoch| client.end_of_epoch(version, current, |partition| partition.current_leader_epoch = epoch);
-        assert_eq!(believing(current), (ErrorCode::None, current, 5));
-        assert_eq!(believing(current + 1), (ErrorCode::UnknownLeaderEpoch, -1, -1));
+        assert_eq!(with_current_epoch(current), (ErrorCode::None, current, 5));
+        assert_eq!(with_current_epoch(current + 1), (ErrorCode::UnknownLeaderEpoch, -1, -1));
         let elsewhere = client.end_of_epoch(version, current, |partition| partition.partition = 7);
         assert_eq!(elsewhere, (ErrorCode::UnknownTopicOrPartition, -1, -1));
     }
@@ -160,12 +160,12 @@ fn only_topics_that_delete_let_records_be_deleted() {
     let mut client = Client::of_leader(&broker);
     client.create_with_policy("compacted", "compact");
     client.create_with_policy("both", "compact,delete");
-    for (topic, answer) in [("compacted", (ErrorCode::PolicyViolation, -1)), ("both", (ErrorCode::None, 0))] {
-        let answered = eventually("a leader", PATIENCE, || {
-            let answered = client.delete_records(2, topic, -1);
-            (answered.0 != ErrorCode::NotLeaderOrFollower).then_some(answered)
+    for (topic, expected) in [("compacted", (ErrorCode::PolicyViolation, -1)), ("both", (ErrorCode::None, 0))] {
+        let result = eventually("a leader", PATIENCE, || {
+            let result = client.delete_records(2, topic, -1);
+            (result.0 != ErrorCode::NotLeaderOrFollower).then_some(result)
         });
-        assert_eq!(answered, answer, "{topic}");
+        assert_eq!(result, expected, "{topic}");
     }
 }
 
@@ -214,10 +214,10 @@ fn idempotent_producers_of_a_partition_are_described() {
     assert_eq!((producer.producer_id, producer.producer_epoch), (id.0, 3));
     assert_eq!((producer.last_sequence, producer.last_timestamp), (3, START_MS + 3));
     assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (-1, -1));
-    let refused = |partition: PartitionResponse| {
+    let error_of = |partition: PartitionResponse| {
         (ErrorCode::from(partition.error_code), partition.error_message.is_some())
     };
-    assert_eq!(refused(client.producers(TOPIC, 7)), (ErrorCode::UnknownTopicOrPartition, false));
-    assert_eq!(refused(client.producers("nothing", 0)), (ErrorCode::UnknownTopicOrPartition, true));
-    assert_eq!(refused(client.producers("no topic", 0)), (ErrorCode::InvalidTopicException, true));
+    assert_eq!(error_of(client.producers(TOPIC, 7)), (ErrorCode::UnknownTopicOrPartition, false));
+    assert_eq!(error_of(client.producers("nothing", 0)), (ErrorCode::UnknownTopicOrPartition, true));
+    assert_eq!(error_of(client.producers("no topic", 0)), (ErrorCode::InvalidTopicException, true));
 }

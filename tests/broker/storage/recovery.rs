@@ -1,4 +1,4 @@
-//! Logs that a start must open with all their records and aborted transactions.
+//! Tests that log recovery preserves all records and aborted transactions.
 
 use std::fs::{self, OpenOptions};
 use std::process::Command;
@@ -57,7 +57,7 @@ fn transact(broker: &TestBroker, producer: Producer, is_commit: bool) -> Produce
     (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch))
 }
 
-/// The first offsets of the transactions that a `read_committed` consumer is told to skip.
+/// Returns the first offsets of the aborted transactions in a `read_committed` fetch.
 fn aborted(broker: &TestBroker) -> Vec<i64> {
     let data = eventually("a fetch", PATIENCE, || {
         let data =
@@ -67,7 +67,7 @@ fn aborted(broker: &TestBroker) -> Vec<i64> {
     data.aborted_transactions.unwrap_or_default().iter().map(|aborted| aborted.first_offset).collect()
 }
 
-/// An uncompressed message of format v1 with a null key, as a log holds it.
+/// Encodes an uncompressed message of format v1 with a null key, as stored in a log.
 fn message_v1(offset: i64, value: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| i32::try_from(bytes).unwrap().to_be_bytes();
     let (magic, attributes) = (1_u8, 0_u8);

@@ -1,8 +1,8 @@
-//! An election in which a vote that was forgotten would elect two leaders in one epoch.
+//! Provokes an election in which a lost vote would elect two leaders in one epoch.
 //!
-//! All nodes are killed. Some come back and elect; a voter among them is killed as soon as one of them leads, mostly before it
-//! can fetch what its leader wrote first. Then it comes back beside the others, which do not hear from that leader: only its own
-//! note tells it that it has voted in this epoch.
+//! All nodes are killed. Some restart and hold an election. As soon as one of them leads, one voter is killed, usually before it
+//! can fetch the leader's first record. The voter then restarts with the remaining nodes, which cannot reach that leader. Only
+//! the voter's persisted state shows that it has already voted in this epoch.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -13,25 +13,25 @@ use milena_tests::{Dice, within};
 use super::{Chaos, Process, shuffle};
 
 const LED: &str = "this node leads the metadata quorum";
-/// How long an election may take before the race is given up, or clients to be told, and the pause between two looks.
+/// The timeout for an election, or for clients to observe its result, and the poll interval.
 const ELECTION: Duration = Duration::from_millis(1500);
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Does the race and yields who was killed twice.
-pub(super) fn votes(chaos: &mut Chaos, dice: &mut Dice) -> Vec<i32> {
+/// Runs the race and returns the node that was killed twice.
+pub(super) fn votes(chaos: &mut Chaos, random: &mut Dice) -> Vec<i32> {
     let mut nodes = chaos.up();
     if !chaos.is_whole() {
         return Vec::new();
     }
     let before: BTreeMap<_, _> = nodes.iter().map(|id| (*id, chaos.told.led(*id))).collect();
-    shuffle(&mut nodes, dice);
+    shuffle(&mut nodes, random);
     let (voter, rest) = nodes.split_first().expect("nodes");
     let (first, second) = rest.split_at(rest.len() / 2);
     nodes.iter().for_each(|id| chaos.cluster.kill(*id));
     let pairs =
         first.iter().flat_map(|one| second.iter().map(move |two| (*one as usize - 1, *two as usize - 1)));
-    let cables: Vec<_> = pairs.flat_map(|(one, two)| [(one, two), (two, one)]).collect();
-    chaos.cut_cables(&cables);
+    let links: Vec<_> = pairs.flat_map(|(one, two)| [(one, two), (two, one)]).collect();
+    chaos.cut_cables(&links);
     let launch = |chaos: &mut Chaos, ids: &[i32]| {
         ids.iter().for_each(|id| chaos.cluster.launch(*id).expect("a process"));
     };
@@ -42,12 +42,12 @@ pub(super) fn votes(chaos: &mut Chaos, dice: &mut Dice) -> Vec<i32> {
     launch(chaos, &[second, &[*voter]].concat());
     let rival = await_leader(chaos, second);
     leader.iter().for_each(|id| chaos.signal(*id, "CONT"));
-    let is_told = |id: &i32| chaos.told.led(*id) != before[id];
-    within(ELECTION, || leader.iter().chain(&rival).all(is_told).then_some(()));
+    let is_observed = |id: &i32| chaos.told.led(*id) != before[id];
+    within(ELECTION, || leader.iter().chain(&rival).all(is_observed).then_some(()));
     vec![*voter]
 }
 
-/// The first of the nodes that leads since its start, if one does soon.
+/// Returns the first of `nodes` that has become leader since it started, or `None` after the timeout.
 fn await_leader(chaos: &Chaos, nodes: &[i32]) -> Option<i32> {
     let deadline = Instant::now() + ELECTION;
     let leads = |id: &&i32| {

@@ -1,5 +1,5 @@
-//! A coordinator that is killed when it has decided a transaction and not every partition has the marker: the next one must
-//! come to the same end.
+//! Kills a coordinator after it has decided a transaction and before all partitions have the marker. The next coordinator must
+//! complete the transaction with the same result.
 //!
 //! One broker is paused, so that the partitions that it leads get no markers.
 
@@ -10,30 +10,30 @@ use milena_tests::{Dice, Node, within};
 
 use super::Chaos;
 
-/// How long a decision may take to come before the fault is given up. Leaders move when the session of the paused broker ends.
+/// How long to wait for a decision before the fault is abandoned. Leaders move when the session of the paused broker expires.
 const DECISION: Duration = Duration::from_secs(5);
 
-/// Pauses and kills, and yields which brokers.
-pub(super) fn coordinator(chaos: &mut Chaos, dice: &mut Dice) -> Vec<i32> {
+/// Pauses one broker and kills a coordinator. Returns both broker ids.
+pub(super) fn coordinator(chaos: &mut Chaos, random: &mut Dice) -> Vec<i32> {
     if !chaos.is_whole() {
         return Vec::new();
     }
     let up = chaos.up();
-    let silent = dice.of(&up);
+    let silent = random.of(&up);
     chaos.signal(silent, "STOP");
     chaos.paused.insert(silent);
     let others: Vec<_> = up.into_iter().filter(|id| *id != silent).collect();
     let decided = within(DECISION, || others.iter().copied().find(|id| has_decided(chaos.cluster.node(*id))));
-    // Without a decision it stays at the pause.
+    // Without a decision, the pause is the only fault.
     let Some(decided) = decided else { return Vec::new() };
     chaos.cluster.kill(decided);
     chaos.down.insert(decided);
     vec![silent, decided]
 }
 
-/// Whether the broker coordinates a transaction whose markers are on their way.
+/// Returns true if the broker coordinates a transaction whose markers are still being written.
 fn has_decided(node: &Node) -> bool {
     let states = ["PrepareCommit", "PrepareAbort"].map(Into::into).to_vec();
     let request = ListTransactionsRequest { state_filters: states, ..Default::default() };
-    node.ask(0, &request).is_ok_and(|answer| !answer.transaction_states.is_empty())
+    node.ask(0, &request).is_ok_and(|response| !response.transaction_states.is_empty())
 }

@@ -1,28 +1,28 @@
-//! What the programs with transactions did, were answered and read: one step a line.
+//! The history of the transactional programs: their requests, results and reads, one step per line.
 //!
 //! | line | step |
 //! |---|---|
 //! | `i writer time` | a session of a transactional id begins |
 //! | `b writer transaction time` | it begins a transaction |
-//! | `w writer transaction number partition` | it hands a record to its producer |
-//! | `c writer transaction time` | it is about to ask for the commit |
+//! | `w writer transaction number partition` | it passes a record to its producer |
+//! | `c writer transaction time` | it is about to request the commit |
 //! | `o writer transaction` | the commit is confirmed |
-//! | `v reader partition offset writer transaction number time` | a `read_committed` consumer was handed this record |
-//! | `p copier records` | a copier committed copies of so many, with its offsets |
-//! | `y reader copier partition offset` | a reader found the copy of what stands at this offset |
+//! | `v reader partition offset writer transaction number time` | a `read_committed` consumer received this record |
+//! | `p copier records` | a copier committed this many copies together with its offsets |
+//! | `y reader copier partition offset` | a reader found the copy of the record at this offset |
 //! | `g copier partition offset` | the group of a copier has committed this offset at the end |
 //! | `u copier partition` | a transaction stays open after the last fault |
-//! | `z copier` | the copier does not come to an end after the last fault |
+//! | `z copier` | the copier does not reach the end of the log after the last fault |
 //!
-//! A writer is a session: its transactional id and a number that ascends, [`SESSIONS`] of them for each id. A reader is
-//! named after the first session of the process that it belongs to, or is an auditor. Times are milliseconds of one clock.
+//! A writer is a session: a transactional id and an increasing number, with [`SESSIONS`] numbers per id. A reader has the id of
+//! the first session of its process, or is an auditor. Times are milliseconds on a single clock.
 
 use crate::history::Place;
 
-/// Sessions of one transactional id.
+/// The number of sessions that are reserved for each transactional id.
 pub(crate) const SESSIONS: u32 = 10_000;
 
-/// The how manieth transaction of which session.
+/// Identifies a transaction by its session and its number within that session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Transaction {
     pub(crate) writer: u32,
@@ -36,7 +36,7 @@ pub(crate) struct Written {
     pub(crate) number: u32,
 }
 
-/// See the file.
+/// One line of a transactional program's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     SessionBegan { writer: u32, at: i64 },
@@ -53,7 +53,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Reads a line; `None` for one that no program prints.
+    /// Parses a line. Returns `None` if it is not a valid step.
     pub(crate) fn parse(line: &str) -> Option<Self> {
         let (kind, rest) = line.split_once(' ')?;
         let fields: Option<Vec<i64>> = rest.split(' ').map(|field| field.parse().ok()).collect();
@@ -92,7 +92,7 @@ fn lines_of_programs_are_steps() {
     let polled = Step::Polled { reader: 0, place, written, at: 99 };
     assert_eq!(Step::parse("v 0 2 90 3000001 7 40 99"), Some(polled));
     assert_eq!(Step::parse("y 0 300 2 90"), Some(Step::FoundCopy { reader: 0, copier: 300, place }));
-    for strange in ["", "b", "b 1 2", "b 1 2 x", "w -1 7 40 2", "q 1 2", "z 1 ", "S 3 17 2"] {
-        assert_eq!(Step::parse(strange), None, "{strange}");
+    for invalid in ["", "b", "b 1 2", "b 1 2 x", "w -1 7 40 2", "q 1 2", "z 1 ", "S 3 17 2"] {
+        assert_eq!(Step::parse(invalid), None, "{invalid}");
     }
 }

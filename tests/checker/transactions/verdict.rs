@@ -1,39 +1,39 @@
-//! Decides from the steps of the programs what was torn, doubled or leaked. Pure: steps in, anomalies out.
+//! Finds partial, duplicated and leaked transactions in the programs' steps. This is a pure function from steps to anomalies.
 //!
 //! The history must end with audits: readers below [`AUDITORS`] that read everything committed after the last fault.
 //!
-//! Transactions of version 1 of the protocol may show one flaw that no broker can mend: an EndTxn that arrives late ends the
-//! next transaction of the same epoch. [`Anomaly::is_of_version_1`] sets their anomalies apart.
+//! Version 1 of the transaction protocol has one flaw that no broker can fix: a delayed EndTxn ends the next transaction of the
+//! same epoch. [`Anomaly::is_of_version_1`] identifies the anomalies of those transactions.
 //!
-//! "Read from" alone makes a cycle here. Two writers may take turns in each partition in another order, which Kafka allows, so
-//! who wrote first says nothing about which transaction came before the other.
+//! Only read dependencies count for cycles. Kafka allows two writers to interleave differently in each partition, so the write
+//! order does not imply an order of transactions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::history::{SESSIONS, Step, Transaction, Written};
 use crate::history::{AUDITORS, Place};
 
-/// Transactional ids, and copiers, from here on use version 1 of the protocol.
+/// Transactional ids and copiers with this number or higher use version 1 of the protocol.
 pub(crate) const VERSION_1_FROM: u32 = 400;
 
-/// What must not be.
+/// A violation of the transactional guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Anomaly {
-    /// Read, though nobody asked to commit its transaction.
+    /// A record was read although no commit was requested for its transaction.
     AbortedRead {
         written: Written,
         place: Place,
     },
-    /// Read before its producer asked to commit it.
+    /// A record was read before its producer requested the commit.
     EarlyRead {
         written: Written,
         place: Place,
     },
-    /// Of one transaction this record is missing, and others are there.
+    /// This record is missing, but other records of its transaction exist.
     Torn {
         written: Written,
     },
-    /// Committed, or read, and not there at the end.
+    /// A record was committed or read, but is missing at the end.
     Lost {
         written: Written,
     },
@@ -41,7 +41,7 @@ pub(crate) enum Anomaly {
         written: Written,
         places: [Place; 2],
     },
-    /// Read, and written by nobody to this partition.
+    /// A record was read from a partition that no producer wrote it to.
     Phantom {
         written: Written,
         place: Place,
@@ -50,12 +50,12 @@ pub(crate) enum Anomaly {
         place: Place,
         written: [Written; 2],
     },
-    /// A reader was handed an offset that is not behind the one before.
+    /// A reader received an offset that is not higher than the previous one.
     BackwardRead {
         reader: u32,
         place: Place,
     },
-    /// A reader was not handed this record, and the next one.
+    /// A reader skipped this record but received a later one.
     SkippedRead {
         reader: u32,
         place: Place,
@@ -65,16 +65,16 @@ pub(crate) enum Anomaly {
         place: Place,
         written: [Written; 2],
     },
-    /// Of transactions that read from each other in a circle.
+    /// The transaction is part of a cycle of read dependencies.
     Circular {
         transaction: Transaction,
     },
-    /// A transaction that began when its session was over.
+    /// The transaction began after its session had been replaced.
     ZombieWrite {
         written: Written,
         place: Place,
     },
-    /// Of what stands at this offset there are so many copies, and the group's offset asks for another number.
+    /// The number of copies of the record at this offset does not match the group's committed offset.
     WrongCopies {
         copier: u32,
         place: Place,
@@ -86,14 +86,14 @@ pub(crate) enum Anomaly {
         copier: u32,
         partition: u32,
     },
-    /// A group does not get to the end.
+    /// A copier's group does not reach the end of the log.
     StandingCopier {
         copier: u32,
     },
 }
 
 impl Anomaly {
-    /// Its kind, for counting.
+    /// Returns the name of the anomaly's kind, for the statistics.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::AbortedRead { .. } => "aborted read",
@@ -110,11 +110,11 @@ impl Anomaly {
             Self::ZombieWrite { .. } => "zombie write",
             Self::WrongCopies { .. } => "broken exactly-once",
             Self::StaysOpen { .. } => "transaction that stays open",
-            Self::StandingCopier { .. } => "standing copier",
+            Self::StandingCopier { .. } => "stalled copier",
         }
     }
 
-    /// Whether a client with version 1 of the protocol wrote it. What concerns no writer is judged as version 2.
+    /// Returns true if the anomaly concerns a client with protocol version 1. Anomalies without a writer count as version 2.
     pub(crate) fn is_of_version_1(&self) -> bool {
         match self {
             Self::AbortedRead { written, .. }
@@ -141,10 +141,10 @@ fn is_version_1(transaction: Transaction) -> bool {
     transaction.writer / SESSIONS >= VERSION_1_FROM
 }
 
-/// What was committed, as an audit found it.
+/// The committed records that an audit read.
 type Log = BTreeMap<Place, Written>;
 
-/// What the programs said of their transactions.
+/// The transactions as the programs reported them.
 #[derive(Debug, Default)]
 struct Said {
     partitions: HashMap<Written, u32>,
@@ -157,24 +157,24 @@ struct Said {
 
 impl Said {
     fn of(histories: &[Vec<Step>]) -> Self {
-        let mut said = Self::default();
+        let mut reports = Self::default();
         for step in histories.iter().flatten() {
             match *step {
-                Step::SessionBegan { writer, at } => drop(said.sessions.insert(writer, at)),
-                Step::Began { transaction, at } => drop(said.began.insert(transaction, at)),
+                Step::SessionBegan { writer, at } => drop(reports.sessions.insert(writer, at)),
+                Step::Began { transaction, at } => drop(reports.began.insert(transaction, at)),
                 Step::Wrote { written, partition } => {
-                    said.partitions.insert(written, partition);
-                    said.records.entry(written.transaction).or_default().push(written);
+                    reports.partitions.insert(written, partition);
+                    reports.records.entry(written.transaction).or_default().push(written);
                 }
-                Step::AskedToCommit { transaction, at } => drop(said.asked.insert(transaction, at)),
-                Step::Committed { transaction } => drop(said.committed.insert(transaction)),
+                Step::AskedToCommit { transaction, at } => drop(reports.asked.insert(transaction, at)),
+                Step::Committed { transaction } => drop(reports.committed.insert(transaction)),
                 _ => {}
             }
         }
-        said
+        reports
     }
 
-    /// Whether another session had the id already when the transaction began.
+    /// Returns true if a newer session had taken over the transactional id when the transaction began.
     fn is_zombie(&self, transaction: Transaction) -> bool {
         let first = transaction.writer / SESSIONS * SESSIONS;
         let own = self.sessions.get(&transaction.writer);
@@ -183,21 +183,21 @@ impl Said {
     }
 }
 
-/// Every anomaly once, in a stable order. A history is what one process said, in its order.
+/// Returns each anomaly once, in a stable order. Each history is the ordered output of one process.
 pub(crate) fn judge(histories: &[Vec<Step>]) -> BTreeSet<Anomaly> {
-    let said = Said::of(histories);
+    let reports = Said::of(histories);
     let mut logs = BTreeMap::from([(0, Log::new())]);
     for (reader, place, written, _) in polls(histories).filter(|(reader, ..)| *reader < AUDITORS) {
         logs.entry(reader).or_default().insert(place, written);
     }
-    let mut anomalies = of_reads(histories, &said);
+    let mut anomalies = of_reads(histories, &reports);
     for log in logs.values() {
-        anomalies.extend(of_transactions(histories, &said, log));
+        anomalies.extend(of_transactions(histories, &reports, log));
         anomalies.extend(of_order(log));
         anomalies.extend(of_readers(histories, log));
     }
     anomalies.extend(of_copies(histories, &logs));
-    anomalies.extend(circular(histories, &said));
+    anomalies.extend(circular(histories, &reports));
     anomalies
 }
 
@@ -210,21 +210,21 @@ fn polls(histories: &[Vec<Step>]) -> impl Iterator<Item = Poll> {
     })
 }
 
-/// What every reader was handed: by a transaction that may be read, once, and alone at its offset.
-fn of_reads(histories: &[Vec<Step>], said: &Said) -> BTreeSet<Anomaly> {
+/// Checks that every record that was read belongs to a committed transaction, has one offset, and is alone at that offset.
+fn of_reads(histories: &[Vec<Step>], reports: &Said) -> BTreeSet<Anomaly> {
     let (mut at_places, mut places) = (HashMap::new(), HashMap::new());
     let mut anomalies = BTreeSet::new();
     for (_, place, written, at) in polls(histories) {
-        if said.partitions.get(&written) != Some(&place.partition) {
+        if reports.partitions.get(&written) != Some(&place.partition) {
             anomalies.insert(Anomaly::Phantom { written, place });
             continue;
         }
-        match said.asked.get(&written.transaction) {
+        match reports.asked.get(&written.transaction) {
             None => drop(anomalies.insert(Anomaly::AbortedRead { written, place })),
-            Some(asked) if *asked > at => drop(anomalies.insert(Anomaly::EarlyRead { written, place })),
+            Some(requested_at) if *requested_at > at => drop(anomalies.insert(Anomaly::EarlyRead { written, place })),
             Some(_) => {}
         }
-        if said.is_zombie(written.transaction) {
+        if reports.is_zombie(written.transaction) {
             anomalies.insert(Anomaly::ZombieWrite { written, place });
         }
         let first = *at_places.entry(place).or_insert(written);
@@ -239,14 +239,14 @@ fn of_reads(histories: &[Vec<Step>], said: &Said) -> BTreeSet<Anomaly> {
     anomalies
 }
 
-/// Each transaction is there whole, or not at all; it is there if its commit was confirmed, or a reader saw it.
-fn of_transactions(histories: &[Vec<Step>], said: &Said, log: &Log) -> Vec<Anomaly> {
-    let kept: HashSet<Written> = log.values().copied().collect();
-    let seen: HashSet<Transaction> = polls(histories).map(|(_, _, written, _)| written.transaction).collect();
+/// Checks that each transaction is complete or absent. It must exist if its commit was confirmed or a reader saw it.
+fn of_transactions(histories: &[Vec<Step>], reports: &Said, log: &Log) -> Vec<Anomaly> {
+    let stored: HashSet<Written> = log.values().copied().collect();
+    let read: HashSet<Transaction> = polls(histories).map(|(_, _, written, _)| written.transaction).collect();
     let mut anomalies = Vec::new();
-    for transaction in said.committed.union(&seen) {
-        let records = said.records.get(transaction).into_iter().flatten();
-        let (there, missing): (Vec<Written>, Vec<_>) = records.partition(|written| kept.contains(written));
+    for transaction in reports.committed.union(&read) {
+        let records = reports.records.get(transaction).into_iter().flatten();
+        let (there, missing): (Vec<Written>, Vec<_>) = records.partition(|written| stored.contains(written));
         anomalies.extend(missing.into_iter().map(|written| match there.is_empty() {
             true => Anomaly::Lost { written },
             false => Anomaly::Torn { written },
@@ -255,7 +255,7 @@ fn of_transactions(histories: &[Vec<Step>], said: &Said, log: &Log) -> Vec<Anoma
     anomalies
 }
 
-/// The records of a session are in each partition in the order of their numbers.
+/// Checks that the records of a session are ordered by number in each partition.
 fn of_order(log: &Log) -> Vec<Anomaly> {
     let mut last = HashMap::new();
     let mut anomalies = Vec::new();
@@ -268,7 +268,8 @@ fn of_order(log: &Log) -> Vec<Anomaly> {
     anomalies
 }
 
-/// A reader is handed every committed record from its first one on, in their order. Each process reads anew.
+/// Checks that each reader receives all committed records in order, starting at its first one. Each process is checked
+/// separately.
 fn of_readers(histories: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
     histories.iter().flat_map(|history| of_reader(std::slice::from_ref(history), log)).collect()
 }
@@ -288,7 +289,7 @@ fn of_reader(history: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
     anomalies
 }
 
-/// Of each committed record before the offset of a group there is one copy, and none of any other.
+/// Checks that each committed record below the group's offset has exactly one copy, and that no other record has any.
 fn of_copies(histories: &[Vec<Step>], logs: &BTreeMap<u32, Log>) -> Vec<Anomaly> {
     let mut reached: BTreeMap<u32, HashMap<u32, i64>> = BTreeMap::new();
     let mut copies: HashMap<(u32, u32), BTreeMap<Place, usize>> = HashMap::new();
@@ -324,8 +325,8 @@ fn of_copies(histories: &[Vec<Step>], logs: &BTreeMap<u32, Log>) -> Vec<Anomaly>
     anomalies
 }
 
-/// Transactions that are left when those which read from none of the others are taken away, again and again.
-fn circular(histories: &[Vec<Step>], said: &Said) -> Vec<Anomaly> {
+/// Finds dependency cycles: repeatedly removes the transactions that read from no remaining transaction, and returns the rest.
+fn circular(histories: &[Vec<Step>], reports: &Said) -> Vec<Anomaly> {
     let mut sources: HashMap<Transaction, HashSet<Transaction>> = HashMap::new();
     for history in histories {
         let mut open: HashMap<u32, Transaction> = HashMap::new();
@@ -338,7 +339,7 @@ fn circular(histories: &[Vec<Step>], said: &Said) -> Vec<Anomaly> {
                     open.remove(&(transaction.writer / SESSIONS));
                 }
                 Step::Polled { reader, written, .. } => {
-                    let by = open.get(&(reader / SESSIONS)).filter(|by| said.asked.contains_key(by));
+                    let by = open.get(&(reader / SESSIONS)).filter(|by| reports.asked.contains_key(by));
                     by.into_iter().for_each(|by| {
                         sources.entry(*by).or_default().insert(written.transaction);
                     });
@@ -350,7 +351,7 @@ fn circular(histories: &[Vec<Step>], said: &Said) -> Vec<Anomaly> {
     loop {
         let before = sources.len();
         let left: HashSet<Transaction> = sources.keys().copied().collect();
-        sources.retain(|_, of| of.iter().any(|source| left.contains(source)));
+        sources.retain(|_, read_from| read_from.iter().any(|source| left.contains(source)));
         if sources.len() == before {
             return sources.into_keys().map(|transaction| Anomaly::Circular { transaction }).collect();
         }

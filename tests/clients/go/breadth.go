@@ -15,11 +15,11 @@ import (
 
 const (
 	bytesMax = 20_000_000
-	shownMax = 1000 // bytes of a value that is told as it is, not by length and checksum
+	shownMax = 1000 // longer values are printed as length and checksum
 	many     = 1000 // topics created at once
 )
 
-// What tests/clients/breadth.rs asks a producer to send.
+// The records that tests/clients/breadth.rs requests a producer to send.
 type batch struct {
 	Topic, Codec string
 	Records      []struct {
@@ -30,7 +30,7 @@ type batch struct {
 	}
 }
 
-// What it wants to hear of each record.
+// The JSON form of a consumed record that breadth.rs expects.
 type shown struct {
 	Topic     string       `json:"topic"`
 	Offset    int64        `json:"offset"`
@@ -55,7 +55,7 @@ func text(data []byte) *string {
 	return &text
 }
 
-// Produces what the standard input says.
+// Produces the batches that are read as JSON from stdin.
 func (s *session) writeSpec() {
 	codecs := map[string]kgo.CompressionCodec{"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(),
 		"snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression()}
@@ -79,7 +79,7 @@ func (s *session) writeSpec() {
 	}
 }
 
-// Shows each record of topics, "NAME:COUNT" each.
+// Prints each record of the topics, which are given as "NAME:COUNT".
 func (s *session) readAll(topics []string) {
 	offsets, missing := map[string]map[int32]kgo.Offset{}, 0
 	for _, topic := range topics {
@@ -113,7 +113,7 @@ func (s *session) readAll(topics []string) {
 	}
 }
 
-// Everything that an administrator of one broker does.
+// Runs all admin operations against one broker.
 func (s *session) administrate() {
 	s.manyTopics()
 	created, err := s.admin.CreateTopic(s.context, 1, 1, nil, s.topic)

@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The lines of tests/checker/history.rs. Those of one client stay in its order; what waits is written every so often.
+// Writes the event lines of tests/checker/history.rs. The lines of one client keep their order. Output is flushed periodically.
 type history struct {
 	mutex  sync.Mutex
 	output *bufio.Writer
@@ -50,8 +50,8 @@ func (h *history) flush() {
 	check(h.output.Flush())
 }
 
-// Writes and reads until it is interrupted, with producers and consumers of the defaults of the library. Everything is
-// acknowledged when it ends.
+// Produces and consumes with the library's default settings until it is interrupted. All records are acknowledged before it
+// returns.
 func checked(bootstrap string, first, producers, consumers, rate int, target target) {
 	running, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -70,7 +70,7 @@ func checked(bootstrap string, first, producers, consumers, rate int, target tar
 	h.flush()
 }
 
-// Asks every broker who leads, and every controller whether it does, until it is interrupted.
+// Polls every broker for the partition leaders, and every controller for the quorum leader, until it is interrupted.
 func watched(bootstrap, controllers string, target target) {
 	running, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -86,7 +86,7 @@ func watched(bootstrap, controllers string, target target) {
 	h.flush()
 }
 
-// Notes each answer that differs from the one before; a question is only asked when the last one is answered or given up.
+// Records each response that differs from the previous one. At most one request is in flight at a time.
 func (h *history) watch(running context.Context, address string, broker int, target target) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	check(err)
@@ -114,7 +114,7 @@ func (h *history) watch(running context.Context, address string, broker int, tar
 	}
 }
 
-// Notes each epoch of the metadata quorum in which the controller says that it leads.
+// Records each epoch of the metadata quorum in which the controller reports that it is the leader.
 func (h *history) watchQuorum(running context.Context, address string, node int) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	check(err)
@@ -139,7 +139,7 @@ func (h *history) watchQuorum(running context.Context, address string, node int)
 	}
 }
 
-// Reads every partition from its start to where it ends now.
+// Reads every partition from its start to its current end.
 func audited(bootstrap string, reader int, target target) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...))
 	check(err)
@@ -148,7 +148,7 @@ func audited(bootstrap string, reader int, target target) {
 	defer cancel()
 	admin := kadm.NewClient(client)
 	ends, err := admin.ListEndOffsets(deadline, target.name)
-	// A leader that is new does not know at once how far its log is committed.
+	// A new leader does not know its high watermark immediately.
 	for err == nil && errors.Is(ends.Error(), kerr.OffsetNotAvailable) && deadline.Err() == nil {
 		ends, err = admin.ListEndOffsets(deadline, target.name)
 	}
@@ -167,7 +167,7 @@ func audited(bootstrap string, reader int, target target) {
 	check(deadline.Err())
 }
 
-// Writes as one producer after the other: one that gave a record up writes no more, and the next has a number of its own.
+// Writes with a sequence of producers. After a failed record, a new producer with a new number takes over.
 func (h *history) write(running context.Context, bootstrap string, writer, rate int, target target) {
 	for ; running.Err() == nil; writer += 10 {
 		h.writeUntilFailure(running, bootstrap, writer, rate, target)
@@ -176,8 +176,8 @@ func (h *history) write(running context.Context, bootstrap string, writer, rate 
 
 func (h *history) writeUntilFailure(running context.Context, bootstrap string, writer, rate int, target target) {
 	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
-	// Without AlwaysRetryEOF a broker that is killed right after it took a connection counts as one that asks for a password,
-	// and all records that wait are given up.
+	// Without AlwaysRetryEOF, a broker that is killed right after accepting a connection looks like one that requires SASL,
+	// and all buffered records fail.
 	producer, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.AlwaysRetryEOF(),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codecs[writer%len(codecs)]),
 		kgo.UnknownTopicRetries(-1), kgo.StopProducerOnDataLossDetected())
@@ -186,7 +186,7 @@ func (h *history) writeUntilFailure(running context.Context, bootstrap string, w
 	random := rand.New(rand.NewSource(int64(writer)))
 	var failed atomic.Bool
 	number := 0
-	// A part of the records of a second at a time.
+	// Each tick sends a share of the records for one second.
 	for tick := time.Tick(20 * time.Millisecond); running.Err() == nil && !failed.Load(); <-tick {
 		for range 1 + random.Intn(1+rate/25) {
 			number++
@@ -208,14 +208,14 @@ func (h *history) writeUntilFailure(running context.Context, bootstrap string, w
 	check(producer.Flush(context.Background()))
 }
 
-// Reads all partitions from their start until the context ends, or each has come to its end.
+// Reads all partitions from their start until the context is done or every partition is read to its end.
 func (h *history) read(running context.Context, bootstrap string, reader int, target target, open map[int32]int64) {
 	offsets := map[int32]kgo.Offset{}
 	for partition := range int32(target.partitions) {
 		offsets[partition] = kgo.NewOffset().At(0)
 		h.note("B %d %d 0\n", reader, partition)
 	}
-	// A log that ends before the position is told, and not read anew from somewhere else.
+	// Report an offset beyond the log end as an error instead of resetting the position.
 	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{target.name: offsets}))
 	check(err)
@@ -238,7 +238,7 @@ func (h *history) read(running context.Context, bootstrap string, reader int, ta
 	}
 }
 
-// Whose record it is; nobody's where a byte of it is wrong.
+// Returns the writer and number of a record, or zeros if the value is corrupt.
 func signature(value []byte) (writer, number int64) {
 	fields := strings.SplitN(string(value), " ", 3)
 	if len(fields) != 3 || strings.Trim(fields[2], "x") != "" {

@@ -1,6 +1,5 @@
-// franz-go's part of the client tests; tests/clients/main.rs says what each phase must show. The crash tests use
-// write and read; spec, show and admin belong to tests/clients/breadth.rs, soak to tests/soak, check,
-// watch and audit to tests/checker.
+// The franz-go client for the tests. tests/clients/main.rs describes what each phase checks. The crash tests use write and read.
+// tests/clients/breadth.rs uses spec, show and admin. tests/soak uses soak. tests/checker uses check, watch and audit.
 //
 // Usage: franz BOOTSTRAP TOPIC before|after|read|write COUNT [SPREAD]|pictures|member|spec|show TOPIC:COUNT...|admin
 //
@@ -38,7 +37,7 @@ const (
 	read       = 60  // read before the first commit
 	second     = 50  // records of the second batch
 
-	patience = 5 * time.Minute // for all that a command does on a busy machine
+	patience = 5 * time.Minute // timeout of a whole command, long enough for a busy machine
 )
 
 type session struct {
@@ -146,7 +145,7 @@ func (s *session) before() {
 	check(err)
 	check(created.Err)
 	again, err := s.admin.CreateTopic(s.context, partitions, 1, nil, s.topic)
-	expect(errors.Is(errors.Join(err, again.Err), kerr.TopicAlreadyExists), "a second creation is refused")
+	expect(errors.Is(errors.Join(err, again.Err), kerr.TopicAlreadyExists), "a second creation is rejected")
 	s.describe()
 	s.produce(0, first)
 	seen := s.consume(read)
@@ -207,7 +206,7 @@ func (s *session) produce(from, count int) {
 	fmt.Println("produced", count)
 }
 
-// Reads exactly count records as the only member of the group, commits behind them and leaves.
+// Reads exactly count records as the only member of the group, commits their offsets and leaves.
 func (s *session) consume(count int) []int {
 	client, err := kgo.NewClient(kgo.SeedBrokers(s.bootstrap), kgo.ConsumerGroup(s.group), kgo.ConsumeTopics(s.topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
@@ -233,7 +232,7 @@ func (s *session) consume(count int) []int {
 	return seen
 }
 
-// Every committed offset is the end of its partition.
+// Checks that every committed offset equals the end offset of its partition.
 func (s *session) offsets() {
 	ends, err := s.admin.ListEndOffsets(s.context, s.topic)
 	check(err)

@@ -15,22 +15,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// What bench/src/rows/transactions.rs lets producers with transactions do. Each mode prints transactions, records, seconds, and
-// the median and the 99th percentile of a commit in milliseconds.
+// Runs the transactional workloads of bench/src/rows/transactions.rs. Each mode prints the number of transactions and records,
+// the elapsed seconds, and the p50 and p99 commit latency in milliseconds.
 func measured(bootstrap, topic, mode string, seconds, producers int) {
 	switch mode {
-	case "interval": // commits of 100 ms each
+	case "interval": // one commit every 100 ms
 		measureWrites(bootstrap, topic, seconds, producers, 100*time.Millisecond, 0)
-	case "single": // one record a transaction
+	case "single": // one record per transaction
 		measureWrites(bootstrap, topic, seconds, producers, 0, 0)
-	case "paced": // the same, 400 a second of all producers together
+	case "paced": // like "single", limited to 400 transactions per second in total
 		measureWrites(bootstrap, topic, seconds, producers, 0, time.Duration(producers)*time.Second/400)
 	case "copy":
 		measureCopies(bootstrap, topic, seconds, producers)
 	case "begin":
 		begin(bootstrap, producers)
 	default:
-		check(fmt.Errorf("no mode is called %s", mode))
+		check(fmt.Errorf("unknown mode %s", mode))
 	}
 }
 
@@ -97,7 +97,7 @@ func measureWrites(bootstrap, topic string, seconds, producers int, interval, pa
 	f.print(time.Since(started))
 }
 
-// One transaction: what fits into the interval, at least a record.
+// Runs one transaction that produces for the length of the interval, and at least one record.
 func writeFor(f *figures, client *kgo.Client, interval time.Duration) {
 	value := make([]byte, 100)
 	check(client.BeginTransaction())
@@ -109,7 +109,7 @@ func writeFor(f *figures, client *kgo.Client, interval time.Duration) {
 	f.commit(client, records)
 }
 
-// Fills a topic, and copies it with the offsets of a group.
+// Fills a topic and copies it in transactions that also commit the group's offsets.
 func measureCopies(bootstrap, topic string, seconds, copiers int) {
 	const filled = 2_000_000
 	filler, err := kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.DefaultProduceTopic(topic))
@@ -156,7 +156,7 @@ func copyFor(running context.Context, f *figures, bootstrap, topic string, numbe
 	}
 }
 
-// Takes so many transactional ids over, however often their coordinator has to be asked.
+// Initializes the given number of transactional ids, retrying until the coordinator accepts each one.
 func begin(bootstrap string, ids int) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.AlwaysRetryEOF())
 	check(err)

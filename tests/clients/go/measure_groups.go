@@ -1,4 +1,4 @@
-// The clients of bench/src/rows/groups.rs. Each measure prints its figures in one line.
+// The clients for bench/src/rows/groups.rs. Each measurement prints its results on one line.
 
 package main
 
@@ -22,7 +22,7 @@ func groupProducer(bootstrap, topic string) *kgo.Client {
 	return client
 }
 
-// stamp writes a record of 100 bytes with the time into each partition.
+// stamp writes a 100-byte record that contains the current time to each partition.
 func stamp(producer *kgo.Client, partitions int) {
 	for partition := range int32(partitions) {
 		value := binary.BigEndian.AppendUint64(make([]byte, 0, 100), uint64(time.Now().UnixNano()))[:100]
@@ -40,9 +40,9 @@ func await(what string, holds func() bool) {
 	}
 }
 
-// reading is what became of a partition in one rebalance.
+// reading is the consumption state of a partition during one rebalance.
 type reading struct {
-	owner    int // 0 while no member that owns it has read from it
+	owner    int // 0 until the current owner has read from the partition
 	next     int64
 	oldestMs float64
 }
@@ -53,7 +53,7 @@ type rebalancing struct {
 	partitions                 []reading
 }
 
-// start adds a member, and returns the function that cuts its connections for good.
+// start adds a member and returns a function that closes its connections permanently.
 func (r *rebalancing) start(member int) func() {
 	alive, kill := context.WithCancel(context.Background())
 	dial := func(_ context.Context, network, address string) (net.Conn, error) {
@@ -87,8 +87,8 @@ func (r *rebalancing) start(member int) func() {
 	return kill
 }
 
-// settle waits until the members from first to last read equal shares. It returns the seconds until then, and the greatest age of a
-// record in the partitions that have kept their owner.
+// settle waits until the members from first to last each read an equal share of the partitions. It returns the elapsed seconds,
+// and the maximum record age in the partitions that kept their owner.
 func (r *rebalancing) settle(first, last int) (seconds, pauseMs float64) {
 	begun := time.Now()
 	r.Lock()
@@ -113,7 +113,7 @@ func (r *rebalancing) settle(first, last int) (seconds, pauseMs float64) {
 	return time.Since(begun).Seconds(), pauseMs
 }
 
-// measureRebalances prints seconds and pause for a member that starts, and for a member that dies.
+// measureRebalances prints the rebalance time after a member joins and after a member crashes, and the longest pause.
 func measureRebalances(bootstrap, topic, protocol string, members, partitions int) {
 	producer := groupProducer(bootstrap, topic)
 	go func() {
@@ -127,7 +127,7 @@ func measureRebalances(bootstrap, topic, protocol string, members, partitions in
 		group.start(member)
 	}
 	group.settle(1, members)
-	// Members have just sent a heartbeat: the newcomer starts half an interval later.
+	// The members have just sent a heartbeat. Start the new member half a heartbeat interval later.
 	time.Sleep(map[string]time.Duration{"classic": 1500, "consumer": 2500}[protocol] * time.Millisecond)
 	group.start(members + 1)
 	started, startPause := group.settle(1, members+1)
@@ -136,8 +136,8 @@ func measureRebalances(bootstrap, topic, protocol string, members, partitions in
 	fmt.Println(started, died, max(startPause, deathPause))
 }
 
-// measureSharing prints the records a second that members accept while a producer writes at full speed, the records in all, and the
-// p50 and p99 in milliseconds from a send to its delivery at a record a millisecond.
+// measureSharing prints the accepted records per second while a producer writes at full speed, the total number of records, and
+// the p50 and p99 delivery latency in milliseconds at one record per millisecond.
 func measureSharing(bootstrap, topic string, members, partitions int) {
 	var accepted, working atomic.Int64
 	var isPaced atomic.Bool

@@ -1,4 +1,4 @@
-// franz-go as a member of a group; tests/cluster/members.rs says what it takes and prints.
+// A group member that uses franz-go. tests/cluster/members.rs describes its arguments and output.
 
 package main
 
@@ -14,7 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// inGroup makes a member of the group of the topic's name. Classic members use the range assignor, the default of other clients.
+// inGroup creates a member of the group that is named after the topic. Classic members use the range assignor, which is the
+// default in other clients.
 func inGroup(bootstrap, topic, protocol string, more ...kgo.Opt) *kgo.Client {
 	options := map[string][]kgo.Opt{
 		"classic":  {kgo.ConsumerGroup(topic), kgo.Balancers(kgo.RangeBalancer()), kgo.SessionTimeout(12 * time.Second)},

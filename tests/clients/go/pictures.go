@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The three pictures of a group: as many members as partitions, fewer, and more, where the one that is idle takes over
-// from an owner that is killed. Each member is a process of its own.
+// Tests three group sizes: as many members as partitions, fewer members, and more members. In the last case, the idle member
+// takes over from an owner that is killed. Each member is a separate process.
 func (s *session) pictures() {
 	created, err := s.admin.CreateTopic(s.context, partitions, 1, nil, s.topic)
 	check(err)
@@ -57,7 +57,7 @@ func (s *session) member() {
 	client.Close()
 }
 
-// Waits until the members of the group own so many partitions each, ascending, and every partition has one owner.
+// Waits until the sorted partition counts of the members equal wanted, and every partition has one owner.
 func (s *session) awaitShares(wanted ...int) {
 	var shares []int
 	for !slices.Equal(shares, wanted) {
@@ -70,7 +70,7 @@ func (s *session) awaitShares(wanted ...int) {
 	fmt.Println("members own", shares)
 }
 
-// How many partitions each member of a stable group owns; nothing while it rebalances.
+// Returns the sorted number of partitions per member, or nil if the group is not stable.
 func (s *session) shares() []int {
 	described, err := s.admin.DescribeGroups(s.context, s.group)
 	if err != nil || described[s.group].Err != nil || described[s.group].State != "Stable" {

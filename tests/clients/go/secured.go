@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// What tests/clients/secured.rs writes: files in PEM, and a login.
+// The settings that tests/clients/secured.rs writes: paths of PEM files, and SASL credentials.
 type settings struct {
 	Authority, Certificate, Key, Mechanism, User, Password, Token string
 }
@@ -60,7 +60,7 @@ func secured(bootstrap, topic, path string) {
 	client, err := kgo.NewClient(options...)
 	check(err)
 	defer client.Close()
-	// A produce would try again until its time is over, and hide the cause.
+	// Ping first, because a produce would retry until its timeout and hide the cause of a failure.
 	check(client.Ping(ctx))
 	check(client.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("franz-go")}).FirstErr())
 	fetches := client.PollFetches(ctx)

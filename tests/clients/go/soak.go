@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A topic of the long run: NAME:PARTITIONS, and ":keyed" where every record must have a key.
+// A topic of the soak test, given as NAME:PARTITIONS, with ":keyed" appended if every record must have a key.
 type target struct {
 	name       string
 	partitions int
@@ -26,11 +26,13 @@ type target struct {
 
 var sums = crc64.MakeTable(crc64.ECMA)
 
-// Writes random records to all targets until it is interrupted, with one idempotent producer for each codec, which
-// retries without end. A producer has one batch at a time on its way to a partition: of older ones nothing is left in a
-// producer snapshot, so that no broker could tell their retries after a kill. Prints "S id topic partition timestamp key tombstone content" before a record is handed over and
-// "A id offset" once it is acknowledged. Ids ascend within a producer; key and content are checksums, see
-// tests/soak/content.rs. What is printed last is the end of what was sent: everything is acknowledged by then.
+// Writes random records to all targets until it is interrupted. Uses one idempotent producer per codec, with unlimited retries.
+// Each producer has at most one batch in flight per partition. A producer snapshot keeps only the last batch, so after a kill
+// no broker could deduplicate retries of older batches.
+//
+// Prints "S id topic partition timestamp key tombstone content" before it sends a record, and "A id offset" when the record is
+// acknowledged. Ids increase within a producer. Key and content are checksums, see tests/soak/content.rs. When the output ends,
+// all records are acknowledged.
 func soak(bootstrap, seed string, targets []target) {
 	context, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -111,7 +113,7 @@ func keySum(key []byte) string {
 	return strconv.FormatUint(crc64.Checksum(key, sums), 10)
 }
 
-// A checksum over lengths and bytes of key, value and headers; the length of null is -1.
+// Returns a checksum of the lengths and bytes of the key, value and headers. Null has length -1.
 func contentSum(record *kgo.Record) uint64 {
 	var bytes []byte
 	add := func(part []byte) {

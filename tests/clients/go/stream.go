@@ -12,12 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Bytes around the number of each record, so that batches are worth their name.
+// Padding after the number of each record, so that batches have a realistic size.
 var padding = strings.Repeat("x", 200)
 
-// Creates the topic if need be and produces count numbered records to so many of its partitions in turn, with acks=all and an
-// idempotent producer that retries without end. The last record waits for the end of the standard input, so that a test
-// can be sure of a middle to kill a broker in. Prints "partition offset number" for each acknowledged record.
+// Creates the topic if needed and produces count numbered records, round-robin over spread partitions. Uses acks=all and an
+// idempotent producer with unlimited retries. The last record waits until stdin closes, so a test can always kill a broker
+// before the run ends. Prints "partition offset number" for each acknowledged record.
 func (s *session) write(count, spread int) {
 	created, err := s.admin.CreateTopic(s.context, partitions, 1, nil, s.topic)
 	expect(errors.Join(err, created.Err) == nil || errors.Is(created.Err, kerr.TopicAlreadyExists), "the topic is there")
@@ -38,7 +38,7 @@ func (s *session) write(count, spread int) {
 			check(err)
 			fmt.Println(record.Partition, record.Offset, number)
 		})
-		if number%100 == 0 { // at most 20,000 a second, so that much is still to come when a broker is killed
+		if number%100 == 0 { // at most 20,000 per second, so that many records remain when a broker is killed
 			time.Sleep(5 * time.Millisecond)
 		}
 	}

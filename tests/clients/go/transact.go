@@ -17,26 +17,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The lines of tests/checker/transactions/history.rs.
+// This file prints the lines that tests/checker/transactions/history.rs parses.
 
 const (
 	transactionTimeout = 15 * time.Second
-	sessions           = 10000 // of one transactional id
+	sessions           = 10000 // per transactional id
 
-	// A refused batch waits for fresh metadata, which franz-go otherwise asks for every few seconds.
+	// A rejected batch waits for a metadata refresh, which franz-go by default does only every few seconds.
 	soon = 100 * time.Millisecond
 )
 
-// A part of the checker's transactions: where they go, and the ids of their producers.
+// One process of the checker's transactional workload: its topics and the ids of its producers.
 type transactor struct {
 	*history
 	seeds         []string
 	target        target
 	copies        string
-	first         int // id
-	session       int // the first one of this process
+	first         int // the first transactional id
+	session       int // the first session number of this process
 	copiers, rate int
-	isSucceeded   atomic.Bool // by another process with the same ids, as SIGUSR1 says
+	isSucceeded   atomic.Bool // set by SIGUSR1: another process with the same ids has replaced this one
 }
 
 func newTransactor(bootstrap string, target target, copies string, numbers []int) *transactor {
@@ -46,8 +46,8 @@ func newTransactor(bootstrap string, target target, copies string, numbers []int
 	}
 }
 
-// Writes, reads and copies in transactions until it is interrupted. Where another process has succeeded this one, it goes on
-// until it is refused.
+// Writes, reads and copies in transactions until it is interrupted. If another process has replaced this one, it continues
+// until it is fenced.
 func transacted(bootstrap string, target target, copies string, numbers []int) {
 	running, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -71,7 +71,7 @@ func transacted(bootstrap string, target target, copies string, numbers []int) {
 
 func now() int64 { return time.Now().UnixMilli() }
 
-// Writes as one session of the id after the other.
+// Writes with consecutive sessions of one transactional id.
 func (t *transactor) write(running context.Context, id int) {
 	reader := t.reader(kgo.NewOffset().AtEnd())
 	defer reader.Close()
@@ -96,7 +96,7 @@ func (t *transactor) reader(from kgo.Offset) *kgo.Client {
 	return reader
 }
 
-// Yields when the session can't go on: the outcome of its last transaction is in doubt.
+// Returns an error when the session cannot continue. The outcome of its last transaction is then unknown.
 func (t *transactor) writeSession(running context.Context, reader *kgo.Client, watcher, writer int) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(t.seeds...), kgo.AlwaysRetryEOF(), kgo.UnknownTopicRetries(-1),
 		kgo.TransactionalID(fmt.Sprintf("%s-%d", t.target.name, writer/sessions)), kgo.TransactionTimeout(transactionTimeout),
@@ -161,7 +161,7 @@ func (t *transactor) decide(client *kgo.Client, writer, transaction int, abort b
 	return nil
 }
 
-// Notes the records of transactions that a `read_committed` reader gets.
+// Logs the transactional records that a `read_committed` reader receives.
 func (t *transactor) look(fetches kgo.Fetches, reader int) {
 	at := now()
 	fetches.EachRecord(func(record *kgo.Record) {
@@ -173,7 +173,7 @@ func (t *transactor) look(fetches kgo.Fetches, reader int) {
 	})
 }
 
-// Copies what is committed, with the offsets of its group, until it is interrupted or has copied all before `ends`.
+// Copies committed records together with the group's offsets, until it is interrupted or has copied everything before `ends`.
 func (t *transactor) copy(running context.Context, number int, ends map[int32]int64) {
 	for running.Err() == nil {
 		err := t.copySession(running, number, ends)
@@ -214,9 +214,9 @@ func (t *transactor) copySession(running context.Context, number int, ends map[i
 			value := fmt.Appendf(nil, "%d %d", record.Partition, record.Offset)
 			copies = append(copies, &kgo.Record{Topic: t.copies, Partition: record.Partition, Value: value})
 		})
-		// franz-go would commit the offsets without the refused records. The next session aborts the transaction.
+		// franz-go would commit the offsets without the rejected records. The next session aborts the transaction.
 		if err := session.ProduceSync(context.Background(), copies...).FirstErr(); err != nil {
-			return fmt.Errorf("copies are refused: %w", err)
+			return fmt.Errorf("copies were rejected: %w", err)
 		}
 		isCommitted, err := session.End(context.Background(), kgo.TryCommit)
 		if err != nil {
@@ -229,7 +229,7 @@ func (t *transactor) copySession(running context.Context, number int, ends map[i
 	return running.Err()
 }
 
-// Whether the group has committed every offset before `ends`.
+// Reports whether the group's committed offsets have reached `ends`.
 func (t *transactor) hasCopied(running context.Context, client *kgo.Client, ends map[int32]int64) bool {
 	asking, cancel := context.WithTimeout(running, 5*time.Second)
 	defer cancel()
@@ -245,7 +245,7 @@ func (t *transactor) hasCopied(running context.Context, client *kgo.Client, ends
 	return true
 }
 
-// Waits until every transaction is decided, copies what is left, and notes how far the group has come.
+// Waits until no transaction is open, copies the remaining records, and logs the group's committed offsets.
 func settled(bootstrap string, target target, copies string, numbers []int) {
 	deadline, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
@@ -268,7 +268,7 @@ func settled(bootstrap string, target target, copies string, numbers []int) {
 	t.flush()
 }
 
-// Notes all that is committed, as `reader`: transactions and copies of them.
+// Reads and logs all committed records and their copies as an auditor.
 func auditedTransactions(bootstrap string, target target, copies string, numbers []int) {
 	deadline, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
@@ -290,7 +290,7 @@ func auditedTransactions(bootstrap string, target target, copies string, numbers
 	t.flush()
 }
 
-// Where the committed part of every partition ends, once no transaction is open: `u` names those where one stays open.
+// Returns the last stable offset of every partition once no transaction is open. Logs `u` for partitions where one stays open.
 func (t *transactor) committedEnds(deadline context.Context, client *kgo.Client, target target) map[int32]int64 {
 	admin := kadm.NewClient(client)
 	waiting, cancel := context.WithTimeout(deadline, 90*time.Second)
@@ -322,7 +322,7 @@ func (t *transactor) committedEnds(deadline context.Context, client *kgo.Client,
 	}
 }
 
-// Reads every partition from its start to the end of what is committed now.
+// Reads every partition from its start to its current last stable offset.
 func (t *transactor) readCommitted(deadline context.Context, target target, client *kgo.Client, take func(*kgo.Record)) {
 	open, offsets := map[int32]int64{}, map[int32]kgo.Offset{}
 	for partition, end := range t.committedEnds(deadline, client, target) {
@@ -330,7 +330,7 @@ func (t *transactor) readCommitted(deadline context.Context, target target, clie
 			open[partition], offsets[partition] = end, kgo.NewOffset().At(0)
 		}
 	}
-	// Control records show how far a reader has come where the last transaction was aborted.
+	// Control records show the reader's progress when the last transaction was aborted.
 	reader, err := kgo.NewClient(kgo.SeedBrokers(t.seeds...), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{target.name: offsets}))
 	check(err)

@@ -11,7 +11,7 @@ import (
 
 const copied = 10 // records of the source
 
-// kafkajs has no codec of its own for what franz-go would choose.
+// kafkajs has no built-in support for franz-go's default codec.
 var uncompressed = kgo.ProducerBatchCompression(kgo.NoCompression())
 
 // transactions is franz-go's part of tests/clients/transactions.rs.

@@ -1,4 +1,4 @@
-// The Java client's part of tests/clients/breadth.rs, which says what each command must show.
+// The Java client for tests/clients/breadth.rs, which defines the expected result of each command.
 //
 // Usage: Breadth BOOTSTRAP write < SPEC | read TOPIC:COUNT... | stream TOPIC COUNT | admin TOPIC
 
@@ -23,7 +23,7 @@ import org.apache.kafka.common.serialization.*;
 class Breadth {
     static final Duration PATIENCE = Duration.ofSeconds(90);
     static final int BYTES_MAX = 20_000_000;
-    /** A value of more bytes is told by its length and checksum. */
+    /** Longer values are printed as length and checksum. */
     static final int SHOWN_MAX = 1000;
     /** Topics created at once. */
     static final int MANY = 1000;

@@ -1,4 +1,4 @@
-// The Java client as a member of a group; tests/cluster/members.rs says what it takes and prints.
+// A group member that uses the Java client. tests/cluster/members.rs describes its arguments and output.
 
 import java.io.IOException;
 import java.time.Duration;

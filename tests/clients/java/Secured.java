@@ -1,4 +1,4 @@
-// The Java client's part of tests/clients/secured.rs, which says what it must show.
+// The Java client for tests/clients/secured.rs, which defines the expected result.
 //
 // Usage: Secured SETTINGS TOPIC (a properties file of a client)
 

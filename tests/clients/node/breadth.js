@@ -1,4 +1,4 @@
-// kafkajs's part of tests/clients/breadth.rs, which says what each command must show. Its codecs beside gzip are plug-ins.
+// The kafkajs client for tests/clients/breadth.rs, which defines the expected results. All codecs except gzip are plug-ins.
 //
 // Usage: node breadth.js BOOTSTRAP write < SPEC | read TOPIC:COUNT... | admin TOPIC, with NODE_PATH at the modules
 'use strict'
@@ -10,7 +10,7 @@ const lz4 = require('lz4-napi')
 const { ZstdCodec } = require('zstd-codec')
 
 const PATIENCE_MS = 90_000
-// A value of more bytes is told by its length and checksum.
+// Longer values are printed as length and checksum.
 const SHOWN_MAX = 1000
 const BYTES_MAX = 20_000_000
 const MANY = 1000
@@ -60,7 +60,7 @@ function show(topic, { offset, timestamp, key, value, headers }) {
   console.log(JSON.stringify(record))
 }
 
-// The checksum of zlib, which this Node does not have as a function.
+// Computes zlib's CRC-32, which this Node version does not provide.
 function crc32(data) {
   const table = Int32Array.from({ length: 256 }, (_, byte) => {
     for (let bit = 0; bit < 8; bit++) byte = byte & 1 ? (byte >>> 1) ^ 0xedb88320 : byte >>> 1

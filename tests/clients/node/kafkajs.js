@@ -1,4 +1,4 @@
-// kafkajs's part of the client tests; tests/clients/main.rs says what each phase must show.
+// The kafkajs client for the tests. tests/clients/main.rs describes what each phase checks.
 //
 // Usage: node kafkajs.js BOOTSTRAP NAME before|after, with NODE_PATH at the installed modules
 'use strict'
@@ -35,7 +35,7 @@ async function produce(first, count) {
   console.log('produced', count)
 }
 
-// Reads exactly `count` records as the only member of the group, commits behind them and leaves.
+// Reads exactly `count` records as the only member of the group, commits their offsets and leaves.
 async function consume(count) {
   const consumer = kafka.consumer({ groupId })
   await consumer.connect()
@@ -82,7 +82,7 @@ function expectAll(seen, first, count) {
 async function before() {
   const topics = [{ topic, numPartitions: PARTITIONS, replicationFactor: 1 }]
   assert.equal(await admin.createTopics({ topics, waitForLeaders: true, timeout: 60_000 }), true)
-  assert.equal(await admin.createTopics({ topics, timeout: 60_000 }), false, 'a second creation is refused')
+  assert.equal(await admin.createTopics({ topics, timeout: 60_000 }), false, 'a second creation is rejected')
   await describe()
   await produce(0, FIRST)
   expectAll([...(await consume(READ)), ...(await consume(FIRST - READ))], 0, FIRST)

@@ -1,4 +1,4 @@
-// kafkajs's part of tests/clients/secured.rs, which says what it must show.
+// The kafkajs client for tests/clients/secured.rs, which defines the expected result.
 //
 // Usage: node secured.js SETTINGS TOPIC, with NODE_PATH at the installed modules
 'use strict'

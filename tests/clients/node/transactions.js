@@ -71,7 +71,7 @@ async function write() {
 async function main() {
   if (source !== 'read') await write()
   await read()
-  // Its consumer may wait without end to be disconnected.
+  // Exit without disconnecting, because the consumer's disconnect can hang.
   process.exit(0)
 }
 

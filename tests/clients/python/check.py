@@ -1,8 +1,8 @@
-"""confluent-kafka's (librdkafka's) producers and consumers of tests/checker, which print the lines of its history.rs.
+"""confluent-kafka (librdkafka) producers and consumers for tests/checker. They print the lines that history.rs parses.
 
 Usage: check.py BOOTSTRAP TOPIC PARTITIONS FIRST PRODUCERS CONSUMERS RATE
 
-Producers write about RATE records a second each until SIGTERM; everything is acknowledged when it ends.
+Each producer writes about RATE records per second until SIGTERM. All records are acknowledged before the program exits.
 """
 
 import faulthandler
@@ -14,10 +14,10 @@ import threading
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-# How long a flush may take after the end of the last fault.
+# Timeout for the final flush after the last fault is healed.
 PATIENCE_S = 120
 TICK_S = 0.02
-# A reader that takes longer to end is blocked inside librdkafka, whose calls here all have a time-out.
+# A reader that needs longer than this to exit is blocked inside librdkafka, because all calls here have a timeout.
 BLOCKED_S = 10
 
 bootstrap, topic = sys.argv[1:3]
@@ -62,11 +62,11 @@ def write(writer):
         producer.poll(0)
     left = producer.flush(PATIENCE_S)
     if left:
-        print(f"writer {writer}: {left} records without an answer", file=sys.stderr)
+        print(f"writer {writer}: {left} records without a response", file=sys.stderr)
 
 
 def read(reader):
-    # A log that ends before the position is told, and not read anew from somewhere else.
+    # Report an offset beyond the log end as an error instead of resetting the position.
     settings = {"bootstrap.servers": bootstrap, "group.id": f"reader-{reader}", "enable.auto.commit": False}
     consumer = Consumer({**settings, "auto.offset.reset": "error"})
     for partition in range(partitions):
@@ -81,7 +81,7 @@ def read(reader):
 
 
 def signature(value):
-    """Whose record it is; nobody's where a byte of it is wrong."""
+    """Returns the writer and number of a record, or zeros if the value is corrupt."""
     fields = value.decode(errors="replace").split(" ")
     if len(fields) != 3 or fields[2].strip("x"):
         return 0, 0
@@ -100,5 +100,5 @@ faulthandler.dump_traceback_later(BLOCKED_S)
 for thread in readers:
     thread.join()
 sys.stdout.flush()
-# Consumers are left as they are: after this much trouble librdkafka's may wait without end to be closed.
+# Exit without closing the consumers, because closing a librdkafka consumer can hang after so many faults.
 os._exit(0)

@@ -1,4 +1,4 @@
-"""confluent-kafka's (librdkafka's) part of the client tests; tests/clients/main.rs says what each phase must show.
+"""The confluent-kafka (librdkafka) client for the tests. tests/clients/main.rs describes what each phase checks.
 
 Usage: confluent.py BOOTSTRAP NAME before|after
 """
@@ -42,7 +42,7 @@ def produce(first, count):
 
 
 def consume(count):
-    """Reads exactly `count` records as the only member of the group, commits behind them and leaves."""
+    """Reads exactly `count` records as the only member of the group, commits their offsets and leaves."""
     consumer = Consumer(
         {
             "bootstrap.servers": bootstrap,
@@ -86,7 +86,7 @@ def before():
     admin.create_topics([NewTopic(topic, PARTITIONS, 1)], operation_timeout=PATIENCE_S)[topic].result(PATIENCE_S)
     try:
         admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(PATIENCE_S)
-        raise AssertionError("a second creation must be refused")
+        raise AssertionError("a second creation must be rejected")
     except KafkaException as refusal:
         assert refusal.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS, refusal
     describe()

@@ -1,4 +1,4 @@
-"""confluent-kafka's (librdkafka's) part of tests/clients/breadth.rs, which says what each command must show.
+"""The confluent-kafka (librdkafka) client for tests/clients/breadth.rs, which defines the expected results.
 
 Usage: confluent_breadth.py BOOTSTRAP write < SPEC | read TOPIC:COUNT... | stream TOPIC COUNT | admin TOPIC
 """

@@ -1,4 +1,4 @@
-"""kafka-python's part of the client tests; tests/clients/main.rs says what each phase must show.
+"""The kafka-python client for the tests. tests/clients/main.rs describes what each phase checks.
 
 Usage: kafka_python.py BOOTSTRAP NAME before|after
 """
@@ -43,7 +43,7 @@ def produce(first, count):
 
 
 def consume(count):
-    """Reads exactly `count` records as the only member of the group, commits behind them and leaves."""
+    """Reads exactly `count` records as the only member of the group, commits their offsets and leaves."""
     consumer = KafkaConsumer(
         topic,
         bootstrap_servers=bootstrap,
@@ -79,7 +79,7 @@ def before():
     admin.create_topics([NewTopic(topic, PARTITIONS, 1)])
     try:
         admin.create_topics([NewTopic(topic, PARTITIONS, 1)])
-        raise AssertionError("a second creation must be refused")
+        raise AssertionError("a second creation must be rejected")
     except TopicAlreadyExistsError:
         pass
     describe()

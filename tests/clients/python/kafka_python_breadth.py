@@ -1,4 +1,4 @@
-"""kafka-python's part of tests/clients/breadth.rs, which says what each command must show.
+"""The kafka-python client for tests/clients/breadth.rs, which defines the expected results.
 
 Usage: kafka_python_breadth.py BOOTSTRAP write < SPEC | read TOPIC:COUNT... | admin TOPIC
 """

@@ -1,4 +1,4 @@
-"""librdkafka as a member of a group; tests/cluster/members.rs says what it takes and prints."""
+"""A group member that uses librdkafka. tests/cluster/members.rs describes its arguments and output."""
 
 import sys
 import threading

@@ -1,4 +1,4 @@
-"""The part of confluent-kafka (librdkafka) and kafka-python in tests/clients/secured.rs, which says what they must show.
+"""The confluent-kafka (librdkafka) and kafka-python clients for tests/clients/secured.rs, which defines the expected results.
 
 Usage: secured.py confluent|kafka-python SETTINGS TOPIC (a JSON file with the settings of the client)
 """

@@ -1,4 +1,4 @@
-"""What both Python clients share in tests/clients/breadth.rs: what to produce comes as JSON, what was read leaves as lines of JSON."""
+"""Helpers for both Python clients of tests/clients/breadth.rs. They read records to produce as JSON and print JSON lines."""
 
 import json
 import sys
@@ -6,16 +6,16 @@ import time
 import zlib
 
 PATIENCE_S = 90
-# A value of more characters is told by its length and checksum.
+# Longer values are printed as length and checksum.
 SHOWN_MAX = 1000
 # Large enough for every record of the tests, in bytes.
 BYTES_MAX = 20_000_000
-# Topics that each administrator creates at once.
+# Number of topics that each admin client creates in one request.
 MANY = 1000
 
 
 def batches():
-    """Topic, codec and records of each group of records that one producer sends."""
+    """Yields the topic, codec and records of each batch on stdin."""
     for group in json.load(sys.stdin):
         records = group["records"]
         for record in records:
@@ -30,7 +30,7 @@ def encoded(text):
 
 
 def wanted(arguments):
-    """How many records to read of each topic."""
+    """Returns the number of records to read from each topic."""
     return {topic: int(count) for topic, count in (argument.split(":") for argument in arguments)}
 
 
@@ -44,7 +44,7 @@ def show(topic, offset, timestamp, key, value, headers):
 
 
 def until(what, holds):
-    """Looks until it holds."""
+    """Polls until the condition is true."""
     deadline = time.monotonic() + PATIENCE_S
     while not holds():
         assert time.monotonic() < deadline, what

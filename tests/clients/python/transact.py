@@ -1,9 +1,9 @@
-"""confluent-kafka's (librdkafka's) transactions of tests/checker, as lines of its transactions/history.rs.
+"""confluent-kafka (librdkafka) transactions for tests/checker. Prints the lines that transactions/history.rs parses.
 
 Usage: transact.py BOOTSTRAP TOPIC PARTITIONS COPIES FIRST SESSION WRITERS COPIERS RATE
 
-Producers write, and copiers copy what is committed, until SIGTERM. After SIGUSR1 another process has succeeded this one, which
-goes on until it is refused.
+Producers write, and copiers copy committed records, until SIGTERM. SIGUSR1 means that another process has replaced this one,
+which then continues until it is fenced.
 """
 
 import os
@@ -18,10 +18,10 @@ from functools import partial
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
-SESSIONS = 10_000  # of one transactional id
+SESSIONS = 10_000  # per transactional id
 TIMEOUT_MS = 15_000
 PATIENCE_S = 30
-REBALANCE_MS = 20_000  # for which a group waits for a member
+REBALANCE_MS = 20_000  # how long a group waits for a member
 
 bootstrap, topic = sys.argv[1:3]
 copies = sys.argv[4]
@@ -55,7 +55,7 @@ def consumer(group: str, **settings: object) -> Consumer:
 
 
 def insist(call: Callable[[float], object]) -> None:
-    """Repeats a call as long as librdkafka says that it may be repeated."""
+    """Repeats a call as long as librdkafka reports its error as retriable."""
     while True:
         try:
             call(PATIENCE_S)
@@ -66,7 +66,7 @@ def insist(call: Callable[[float], object]) -> None:
 
 
 def in_sessions(run: Callable[[int], None], number: int) -> None:
-    """Begins anew after each session, until the process has a successor: the two would refuse each other for ever."""
+    """Runs sessions in sequence. Stops once this process is replaced, because the two processes would fence each other forever."""
     while not is_over.is_set():
         try:
             run(number)
@@ -78,7 +78,7 @@ def in_sessions(run: Callable[[int], None], number: int) -> None:
 
 
 def aborted_for(one: Producer, error: KafkaException) -> None:
-    """Aborts the transaction, where that is what the error asks for."""
+    """Aborts the transaction if the error requires it, and raises the error otherwise."""
     if not error.args[0].txn_requires_abort():
         raise error
     insist(one.abort_transaction)
@@ -110,7 +110,7 @@ def write(reader: Consumer, watcher: int, writer: int) -> None:
             if dice.randrange(4) == 0:
                 look(reader.consume(100, dice.random() / 20), watcher)
             if dice.randrange(5) == 0:
-                # Where no partition is in the transaction yet, librdkafka aborts one that does not exist, and gives up.
+                # Flush first. Without a partition in the transaction, librdkafka's abort fails with a fatal error.
                 one.flush(PATIENCE_S)
                 insist(one.abort_transaction)
                 continue
@@ -139,8 +139,8 @@ def copy(number: int) -> None:
                     one.produce(copies, f"{message.partition()} {message.offset()}", partition=message.partition())
                 offsets = reader.position(reader.assignment())
                 send = partial(one.send_offsets_to_transaction, offsets, reader.consumer_group_metadata())
-                # This call can hang beyond its time-out once the group's coordinator was missing from the metadata (issues 5511 and
-                # 5456 of librdkafka). A broker that does not answer would stop the next session too.
+                # This call can hang beyond its timeout after the group coordinator was missing from the metadata (librdkafka
+                # issues 5511 and 5456). If the broker were unresponsive instead, the next session would also hang.
                 sent = sender.submit(insist, send)
                 if not wait([sent], PATIENCE_S).done:
                     print(f"session {number} ends: its offsets are not sent", file=sys.stderr)
@@ -150,15 +150,15 @@ def copy(number: int) -> None:
                 note("p", first, len(messages))
             except KafkaException as error:
                 aborted_for(one, error)
-                # What was read is read again, from what is committed.
+                # The next session reads again from the committed offsets.
                 return
     finally:
-        # After a broker's end librdkafka may wait without end for this.
+        # Close in a daemon thread, because librdkafka can hang here after a broker has failed.
         threading.Thread(target=reader.close, daemon=True).start()
 
 
 def reader_at_end(number: int) -> Consumer:
-    """Begins at offsets in numbers, which stay the same when a leader changes before the first record."""
+    """Returns a consumer at explicit end offsets, which stay valid if a leader changes before the first record."""
     while True:
         reader = consumer(f"{topic}-{number}", **{"auto.offset.reset": "error"})
         try:
@@ -166,7 +166,7 @@ def reader_at_end(number: int) -> Consumer:
             reader.assign([TopicPartition(topic, partition, end) for partition, end in enumerate(ends)])
             return reader
         except KafkaException as error:
-            # The same consumer would repeat the error from its cache of metadata.
+            # Use a new consumer, because this one would repeat the error from its metadata cache.
             print(f"ends of the partitions: {error}", file=sys.stderr)
             threading.Thread(target=reader.close, daemon=True).start()
             time.sleep(1)
@@ -182,11 +182,11 @@ threads = [threading.Thread(target=write_always, args=(first + number,)) for num
 threads += [threading.Thread(target=in_sessions, args=(copy, number * SESSIONS + session)) for number in range(copiers)]
 for thread in threads:
     thread.start()
-# A thread of librdkafka may take a signal: Python sees it once this thread runs again.
+# A librdkafka thread may receive the signal. Python handles it only when the main thread runs again, so poll.
 while not is_over.wait(0.5):
     pass
 for thread in threads:
     thread.join()
 sys.stdout.flush()
-# Consumers are left as they are: after this much trouble librdkafka's may wait without end to be closed.
+# Exit without closing the consumers, because closing a librdkafka consumer can hang after so many faults.
 os._exit(0)

@@ -1,6 +1,6 @@
-//! Record batches of a producer or of a file: validated, decompressed within bounds, read and built again.
+//! Validates, decompresses (with bounded memory), reads and rebuilds record batches from a producer or a file.
 //!
-//! Input: a byte of [`FIX_CRC`] and rules, the rest is batches.
+//! Input: one byte of flags ([`FIX_CRC`] and the validation rules), followed by batches.
 
 use bytes::Bytes;
 use milena_protocol::Timestamp;
@@ -13,18 +13,18 @@ use super::bounded;
 use crate::input::Input;
 use crate::vector;
 
-/// Gives each batch the CRC of its bytes: a fuzzer does not guess it, a hostile producer computes it.
+/// Corrects the CRC of each batch. A fuzzer cannot guess the CRC, but a hostile producer computes it.
 const FIX_CRC: u8 = 1;
 const COMPACTED: u8 = 2;
 const APPEND_TIME: u8 = 4;
-/// From this bit on, the number of the codec that the topic prescribes; none where there is no such codec.
+/// The bits from this position on hold the ID of the topic's codec. An unknown ID means that the topic sets no codec.
 const CODEC_SHIFT: u8 = 4;
-/// What judging a batch may allocate: buffers of the codecs, whatever the batch inflates to.
+/// Allocation limit for validating a batch. It covers the codec buffers and does not depend on the decompressed size.
 const JUDGED_BYTES_MAX: usize = 24 * 1024 * 1024;
 const EXCERPT_BYTES: usize = 3;
-/// What reading a small batch may allocate: the largest block, doubled while it grows, and its records.
+/// Allocation limit for reading a small batch: the largest block, doubled while it grows, plus its records.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
-/// Records blocks up to this size are built again in every run.
+/// Batches whose keys and values total at most this size are rebuilt in every run.
 const BUILT_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {
@@ -53,26 +53,26 @@ fn read(batch: &RecordBatch) -> Option<Vec<Record>> {
         (it.offset, it.timestamp, it.key.as_ref().map(cut), it.value.as_ref().map(cut), it.headers.len())
     });
     let found = excerpts.into_iter().map(|it| (it.offset, it.timestamp, it.key, it.value, it.header_count));
-    assert!(found.eq(expected), "excerpts are the beginnings of the records");
+    assert!(found.eq(expected), "excerpts are prefixes of the records");
     Some(records)
 }
 
 fn judge(batch: &RecordBatch, flags: u8) {
-    let kept = rules(flags, None);
+    let same_codec = rules(flags, None);
     let verdict =
-        bounded(JUDGED_BYTES_MAX, || validate_produced(batch.bytes().clone(), &kept, Timestamp(1_000)));
+        bounded(JUDGED_BYTES_MAX, || validate_produced(batch.bytes().clone(), &same_codec, Timestamp(1_000)));
     let Ok(valid) = verdict else { return };
     let records = read(valid.batch()).expect("a valid batch can be read");
     let offsets = records.iter().map(|record| record.offset.0);
-    assert!(offsets.eq(0..i64::from(valid.batch().header().count)), "offsets follow each other");
+    assert!(offsets.eq(0..i64::from(valid.batch().header().count)), "offsets are consecutive");
     assert!(flags & COMPACTED == 0 || records.iter().all(|record| record.key.is_some()));
     let Some(codec) = Compression::from_id(i16::from(flags >> CODEC_SHIFT)) else { return };
-    let prescribed = rules(flags, Some(codec));
-    let valid = validate_produced(batch.bytes().clone(), &prescribed, Timestamp(1_000));
-    let valid = valid.expect("what may be kept may be written in another codec");
+    let other_codec = rules(flags, Some(codec));
+    let valid = validate_produced(batch.bytes().clone(), &other_codec, Timestamp(1_000));
+    let valid = valid.expect("a valid batch can be recompressed with another codec");
     assert_eq!(valid.batch().header().attributes.compression(), Ok(codec));
-    // What a client marks with an append time loses the mark in place, its records keep it when they are written anew;
-    // that is Kafka's way too.
+    // If a client sets the LogAppendTime flag, in-place validation clears it, but rewritten records keep the append time.
+    // Kafka behaves the same.
     if !batch.header().attributes.is_log_append_time() {
         assert_eq!(read(valid.batch()).as_ref(), Some(&records));
     }
@@ -99,7 +99,7 @@ fn build_again(batch: &RecordBatch, records: &[Record]) {
         return;
     }
     let header = batch.header();
-    let codec = header.attributes.compression().expect("it was read");
+    let codec = header.attributes.compression().expect("a readable batch has a valid codec");
     let mut builder = BatchBuilder::new(header.base_offset).compression(codec);
     for record in records {
         let headers: Vec<_> =
@@ -113,7 +113,7 @@ fn build_again(batch: &RecordBatch, records: &[Record]) {
     }
     let built = builder.build();
     assert_eq!(built.check_crc(), Ok(()));
-    let again = read(&built).expect("what was built can be read");
+    let again = read(&built).expect("a rebuilt batch can be read");
     let contents = |records: &[Record]| -> Vec<_> {
         let parts = |r: &Record| (r.timestamp, r.key.clone(), r.value.clone(), r.headers.clone());
         records.iter().map(parts).collect()

@@ -1,4 +1,4 @@
-//! A properties file, the keys in it, and values that were stored by something that did not check them.
+//! Fuzzes a properties file, its keys, and config values that were stored without validation.
 
 use milena_core::config::effective::{Layers, TopicConfig, Values};
 use milena_core::config::{Properties, broker, client_metrics, file, group, topic};

@@ -1,6 +1,6 @@
-//! A log directory whose files hold any bytes: it opens or is refused, and a log that opens works like any other.
+//! Fuzzes the files of a log directory. Opening must either fail or return a log that works normally.
 //!
-//! Input: a byte of flags, two of offsets, then files, each a byte of kind, a byte of base offset and a chunk.
+//! Input: one byte of flags, two bytes of offsets, then files. Each file is a kind byte, a base offset byte and a chunk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ const FOLDER: &str = "/data/t-0";
 const CLEAN: u8 = 1;
 const HAS_RECOVERY_POINT: u8 = 2;
 const HAS_START: u8 = 4;
-/// Gives each batch of a segment the CRC of its bytes.
+/// Corrects the CRC of each batch in a segment.
 const FIX_CRC: u8 = 8;
 const NOW: Timestamp = Timestamp(1_000_000);
 const ALLOCATED_BYTES_FREE: usize = 256 * 1024 * 1024;
-/// What stands in the folder of a log; the first ones carry their base offset in the name.
+/// Extensions of the files that are named after a base offset. `NAMES` lists the files with fixed names.
 const KINDS: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
 const NAMES: [&str; 7] = [
     "t-0/leader-epoch-checkpoint",
@@ -52,7 +52,7 @@ pub(super) fn run(data: &[u8]) {
         let disk = mk_disk(input, flags);
         read_directory(&disk);
         if let Ok(log) = open(&disk, opening) {
-            // Damaged files may refuse any of it.
+            // Any operation may fail on corrupt files.
             let _ = work(&log, opening);
         }
         check_reopened(&disk);
@@ -65,7 +65,7 @@ fn optional(flag: u8, offset: u8) -> Option<Offset> {
 
 fn mk_disk(mut input: Input<'_>, flags: u8) -> MemDisk {
     let disk = MemDisk::new();
-    disk.create_dir_all(Path::new(FOLDER)).expect("a folder in memory");
+    disk.create_dir_all(Path::new(FOLDER)).expect("create an in-memory directory");
     while !input.is_empty() {
         let (kind, base, contents) = (usize::from(input.byte()), input.byte(), input.chunk());
         let path = match KINDS.get(kind % (KINDS.len() + NAMES.len())) {
@@ -74,7 +74,7 @@ fn mk_disk(mut input: Input<'_>, flags: u8) -> MemDisk {
         };
         let is_fixed = flags & FIX_CRC != 0 && path.ends_with(".log");
         let contents = if is_fixed { with_crc(contents) } else { contents.to_vec() };
-        disk.replace(Path::new(&path), &contents, false).expect("a file in memory");
+        disk.replace(Path::new(&path), &contents, false).expect("write an in-memory file");
     }
     disk
 }
@@ -95,15 +95,15 @@ fn open(disk: &MemDisk, opening: Opening) -> Result<Log, StorageError> {
 }
 
 fn read_directory(disk: &MemDisk) {
-    let (directory, folder) = (Path::new(DIRECTORY), Path::new(FOLDER));
+    let (directory, dir) = (Path::new(DIRECTORY), Path::new(FOLDER));
     let _ = MetaProperties::read(disk, directory);
     let _ = CleanShutdown::take(disk, directory);
     let _ = read_recovery_points(disk, directory);
     let _ = read_start_offsets(disk, directory);
-    let _ = read_topic_id(disk, folder);
+    let _ = read_topic_id(disk, dir);
 }
 
-/// Everything a partition does with its log.
+/// Runs every operation that a partition uses on its log.
 fn work(log: &Log, opening: Opening) -> Result<(), StorageError> {
     let limits = ReadLimits { end_offset: Offset(i64::MAX), bytes_max: 1 << 20, at_least_one: true };
     let (start, end) = (log.start_offset(), log.end_offset());
@@ -121,18 +121,18 @@ fn work(log: &Log, opening: Opening) -> Result<(), StorageError> {
     log.flush()?;
     log.delete_old(NOW, Retention { age_ms_max: Some(1), bytes_max: Some(100) }, end)?;
     log.truncate_to(end)?;
-    // A log that was opened unread is what its files say.
+    // These checks only hold after a full recovery. Otherwise the log trusts its files without reading them.
     if !opening.clean && opening.recovery_point.is_none() {
         let first = batches(into_bytes(read)).next().expect("a batch").expect("a whole batch");
-        assert_eq!(first.header().base_offset, end, "what was appended can be read");
-        assert_eq!(log.end_offset(), end.max(log.start_offset()), "a truncation takes it back");
+        assert_eq!(first.header().base_offset, end, "the appended batch can be read");
+        assert_eq!(log.end_offset(), end.max(log.start_offset()), "truncation removes the appended batch");
     }
     append(log, log.end_offset())?;
     log.close()
 }
 
 fn into_bytes(records: Records) -> bytes::Bytes {
-    records.into_bytes().expect("it is in memory")
+    records.into_bytes().expect("the records are in memory")
 }
 
 fn append(log: &Log, base_offset: Offset) -> Result<(), StorageError> {
@@ -143,7 +143,7 @@ fn append(log: &Log, base_offset: Offset) -> Result<(), StorageError> {
     log.append(&[Placed { batch: &batch, base_offset, leader_epoch }], NOW).map(drop)
 }
 
-/// What a repaired log holds is whole: opening it as after a crash finds nothing more to cut off.
+/// Checks that recovery is complete: a second crash recovery finds nothing more to truncate.
 fn check_reopened(disk: &MemDisk) {
     let after_crash = Opening { now: NOW, ..Opening::default() };
     let Ok(first) = open(disk, after_crash) else { return };
@@ -175,7 +175,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     ]
     .concat();
     let mut seeds = vec![
-        // It claimed more than half a gigabyte, in a part of a segment that is not checked.
+        // The length field of this batch exceeds half a gigabyte, in a part of the segment that is not validated.
         include_bytes!("../findings/batch_longer_than_its_segment").to_vec(),
         include_bytes!("../findings/indexes_without_their_segment").to_vec(),
     ];

@@ -1,7 +1,7 @@
-//! A coordinator that loads any records and then serves anybody: what it writes can be read, it never stops.
+//! Fuzzes a group coordinator with arbitrary records and requests. It must not panic, and its records must be decodable.
 //!
-//! Input: one byte with the number of records, each a chunk of key, a byte that is 0 for a tombstone and a chunk of
-//! value; then acts, each a byte and what it needs.
+//! Input: one byte with the number of records, the records, then requests. A record is a key chunk, a byte that is 0 for a
+//! tombstone, and a value chunk. A request is a kind byte followed by its arguments.
 
 use bytes::Bytes;
 use milena_core::group::{
@@ -18,7 +18,7 @@ use crate::input::{Input, chunk};
 use crate::vector;
 
 const ALLOCATED_BYTES_FREE: usize = 64 * 1024 * 1024;
-/// Timers that one input may run.
+/// Maximum number of timers that one input may fire.
 const TIMERS_MAX: usize = 100;
 const ACTS_MAX: u64 = 200;
 
@@ -53,11 +53,11 @@ fn serve(mut input: Input<'_>) {
 
 fn check_record(record: &GroupRecord) {
     let (key, value) = record.encode();
-    let again = GroupRecord::decode(key.clone(), value.clone()).expect("what was written can be read");
+    let again = GroupRecord::decode(key.clone(), value.clone()).expect("an encoded record can be decoded");
     assert_eq!(again.expect("a known kind").encode(), (key, value));
 }
 
-/// Appends the records of a step, which is the only way they take effect.
+/// Replays the records of `outcome`, which take effect only through replay, and returns the replies.
 fn write(coordinator: &mut Coordinator, outcome: GroupOutcome) -> Vec<(Ticket, Reply)> {
     for record in &outcome.records {
         check_record(record);
@@ -150,26 +150,26 @@ fn commit(input: &mut Input<'_>, caller: Caller) -> CommitOffsets {
     }
 }
 
-/// Asks about every group there is.
+/// Lists all groups, fetches their offsets and describes them.
 fn look_at(coordinator: &mut Coordinator, now: Timestamp) {
-    let mut ask = |request| {
+    let mut call = |request| {
         let outcome = coordinator.handle(now, Ticket(u64::MAX), request);
-        write(coordinator, outcome).pop().expect("an answer at once").1
+        write(coordinator, outcome).pop().expect("an immediate response").1
     };
-    let Reply::List(listed) = ask(Request::List(ListFilter::default())) else { panic!("a list") };
+    let Reply::List(listed) = call(Request::List(ListFilter::default())) else { panic!("a list") };
     let groups: Vec<ByteString> = listed.into_iter().map(|listed| listed.group).collect();
     for group in &groups {
-        ask(Request::Fetch(FetchOffsets {
+        call(Request::Fetch(FetchOffsets {
             caller: None,
             group: group.clone(),
             topics: None,
             requires_stable: false,
         }));
     }
-    let Reply::Describe(described) = ask(Request::Describe(groups)) else { panic!("descriptions") };
+    let Reply::Describe(described) = call(Request::Describe(groups)) else { panic!("descriptions") };
     assert!(
         described.iter().all(|(_, description)| *description != Described::Unknown),
-        "what is listed exists"
+        "every listed group exists"
     );
 }
 
@@ -183,10 +183,10 @@ fn run_timers(coordinator: &mut Coordinator) {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut records: Vec<_> = kinds().iter().map(|kind| [&[1], &of_kind(kind)[..]].concat()).collect();
-    let acts: Vec<u8> = [0x00, 0x02, 0x03, 0x05, 0x84, 0x06].into_iter().flat_map(mk_act).collect();
-    records.push([&[0], &acts[..]].concat());
+    let requests: Vec<u8> = [0x00, 0x02, 0x03, 0x05, 0x84, 0x06].into_iter().flat_map(mk_act).collect();
+    records.push([&[0], &requests[..]].concat());
     let all: Vec<u8> = kinds().iter().flat_map(of_kind).collect();
-    records.push([&[u8::try_from(kinds().len()).expect("few")], &all[..], &acts].concat());
+    records.push([&[u8::try_from(kinds().len()).expect("few")], &all[..], &requests].concat());
     records
 }
 
@@ -207,9 +207,9 @@ fn of_kind((number, key, value, version): &Kind) -> Vec<u8> {
     let bytes_of = |name: &str, version: i16| {
         let entry = milena_protocol::messages::CATALOGUE.iter().find(|entry| entry.name == name);
         let vectors = vector::of(entry.expect("a known schema"));
-        let wanted =
+        let is_match =
             |v: &&vector::Vector| v.filling == vector::Filling::Full && v.versions.contains(&version);
-        vectors.iter().find(wanted).expect("every version has a vector").bytes.clone()
+        vectors.iter().find(is_match).expect("every version has a vector").bytes.clone()
     };
     let key = chunk(&[&number.to_be_bytes()[..], &bytes_of(key, 0)].concat());
     let value = chunk(&[&version.to_be_bytes()[..], &bytes_of(value, *version)].concat());
@@ -217,15 +217,15 @@ fn of_kind((number, key, value, version): &Kind) -> Vec<u8> {
 }
 
 fn mk_act(kind: u8) -> Vec<u8> {
-    let mut act = vec![kind];
-    act.extend(chunk(b"g"));
-    act.extend(chunk(b""));
+    let mut request = vec![kind];
+    request.extend(chunk(b"g"));
+    request.extend(chunk(b""));
     if kind & 0x80 != 0 {
-        act.extend(chunk(b"i"));
+        request.extend(chunk(b"i"));
     }
-    act.extend([0, 0, 0, 1, 0, 1]);
-    act.extend(chunk(b"range"));
-    act.extend(chunk(b"\x00\x01\x00\x00\x00\x01\x00\x01t\x00\x00\x00\x00"));
-    act.push(9);
-    act
+    request.extend([0, 0, 0, 1, 0, 1]);
+    request.extend(chunk(b"range"));
+    request.extend(chunk(b"\x00\x01\x00\x00\x00\x01\x00\x01t\x00\x00\x00\x00"));
+    request.push(9);
+    request
 }

@@ -1,4 +1,4 @@
-//! Any message at any version: what can be read can be written, and is read as the same again.
+//! Fuzzes every message at every version. A decoded message must survive another encode and decode unchanged.
 //!
 //! Input: two bytes choose the message, one the version, the rest is the message.
 
@@ -11,7 +11,7 @@ use super::bounded;
 use crate::input::Input;
 use crate::vector;
 
-/// What reading and writing may allocate however small the input is.
+/// The part of the allocation limit that does not depend on the input size.
 const ALLOCATED_BYTES_FREE: usize = 2 * 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {

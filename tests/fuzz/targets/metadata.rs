@@ -1,4 +1,4 @@
-//! Records of the metadata log in any order: replayed or refused, and a snapshot of the image is the image.
+//! Replays metadata records in any order. Each is applied or rejected, and a snapshot must reproduce the image.
 //!
 //! Input: chunks, each the value of one record.
 
@@ -10,7 +10,7 @@ use super::bounded;
 use crate::input::{Input, chunk};
 use crate::vector;
 
-/// What replaying an input may allocate beside a multiple of its size.
+/// The part of the allocation limit that does not depend on the input size.
 const ALLOCATED_BYTES_FREE: usize = 64 * 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {
@@ -22,11 +22,11 @@ fn replay(mut input: Input<'_>) {
     while !input.is_empty() {
         let Ok(record) = MetadataRecord::from_bytes(Bytes::copy_from_slice(input.chunk())) else { continue };
         let written = record.to_bytes();
-        let again = MetadataRecord::from_bytes(written.clone()).expect("what was written can be read");
+        let again = MetadataRecord::from_bytes(written.clone()).expect("an encoded record can be decoded");
         assert_eq!(again.to_bytes(), written);
         let before = loader.current().clone();
         if loader.replay(before.next_offset(), &record).is_err() {
-            assert_eq!(bytes_of(loader.current()), bytes_of(&before), "a refused record changes nothing");
+            assert_eq!(bytes_of(loader.current()), bytes_of(&before), "a rejected record changes nothing");
         }
     }
     look_at(loader.published());
@@ -39,12 +39,12 @@ fn replay(mut input: Input<'_>) {
     assert!(MetadataDelta::between(&again, image).is_empty());
 }
 
-/// The image as a snapshot holds it.
+/// Returns the encoded snapshot records of the image.
 fn bytes_of(image: &MetadataImage) -> Vec<Bytes> {
     image.to_records().iter().map(MetadataRecord::to_bytes).collect()
 }
 
-/// Asks what a broker asks of every image.
+/// Runs the queries that a broker runs on every image.
 fn look_at(image: &MetadataImage) {
     let _ = MetadataDelta::between(&MetadataImage::default(), image);
     for topic in image.topics() {
@@ -59,12 +59,12 @@ fn look_at(image: &MetadataImage) {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let lines = vector::lines("metadata_frames");
-    let of = |name: &str| -> Vec<u8> {
+    let chunks_for = |name: &str| -> Vec<u8> {
         let lines = lines.iter().filter(|line| line[0] == name);
         lines.flat_map(|line| chunk(&vector::hex(&line[1]))).collect()
     };
-    let together = |names: &[&str]| names.iter().flat_map(|name| of(name)).collect();
-    let mut seeds: Vec<Vec<u8>> = lines.iter().map(|line| of(&line[0])).collect();
+    let together = |names: &[&str]| names.iter().flat_map(|name| chunks_for(name)).collect();
+    let mut seeds: Vec<Vec<u8>> = lines.iter().map(|line| chunks_for(&line[0])).collect();
     seeds.push(together(&[
         "TopicRecord",
         "PartitionRecord",
@@ -78,7 +78,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// A topic whose records name each other, which those of the vectors do not.
+/// Returns records that all refer to the same topic, unlike those in the golden vectors.
 fn real_topic() -> Vec<u8> {
     use milena_protocol::Uuid;
     use milena_protocol::messages::metadata_records::{

@@ -1,4 +1,4 @@
-//! A frame as a listener gets it: header, key and version first, then the body of that request.
+//! Fuzzes a request frame as a listener receives it: the header with API key and version, then the request body.
 
 use bytes::Bytes;
 use milena_protocol::Message;
@@ -11,8 +11,8 @@ use crate::vector;
 
 pub(super) fn run(data: &[u8]) {
     let Ok(frame) = frames::parse_request(Bytes::copy_from_slice(data)) else { return };
-    let is_asked = |entry: &&Entry| entry.kind == Kind::Request(frame.key);
-    let Some(entry) = CATALOGUE.iter().find(is_asked) else { return };
+    let is_match = |entry: &&Entry| entry.kind == Kind::Request(frame.key);
+    let Some(entry) = CATALOGUE.iter().find(is_match) else { return };
     if entry.versions.contains(&frame.version) {
         check(entry, frame.version, frame.body);
     }

@@ -1,5 +1,5 @@
-//! What secures a listener, as people write it and as clients send it: JAAS entries, first messages of SCRAM and OAUTHBEARER, access
-//! tokens and the keys that sign them, rules from subjects to users, certificates, key stores.
+//! Fuzzes security input from configuration and from clients: JAAS entries, the first SCRAM and OAUTHBEARER messages, access
+//! tokens and their signing keys, principal mapping rules, certificates and key stores.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use milena_core::principal::mapping::MappingRules;
 
 use super::bounded;
 
-/// What any of them may allocate, for each byte that is read and in all.
+/// Allocation limit for each parser: `BYTES_PER_BYTE` per input byte, plus `BYTES`.
 const BYTES_PER_BYTE: usize = 512;
 const BYTES: usize = 1 << 20;
 
@@ -19,7 +19,7 @@ const BYTES: usize = 1 << 20;
 const KEYS: &str = r#"{"keys": [{"kty": "EC", "crv": "P-256", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
     "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
 
-/// The first byte says what the others are.
+/// The first byte selects the parser for the remaining bytes.
 pub(super) fn run(bytes: &[u8]) {
     let Some((kind, bytes)) = bytes.split_first() else { return };
     let text = String::from_utf8_lossy(bytes);
@@ -35,11 +35,11 @@ pub(super) fn run(bytes: &[u8]) {
             let Some(first) = ClientFirst::parse(bytes) else { return };
             let credential = Hash::Sha256.credential("x", b"salt".to_vec(), 1);
             let exchange = ServerExchange::new(Hash::Sha256, first, credential);
-            assert_eq!(exchange.finish(bytes), None, "nobody has shown a password");
+            assert_eq!(exchange.finish(bytes), None, "the input has no valid password proof");
         }
         b'o' => {
             let presented = bounded(BYTES + bytes.len() * BYTES_PER_BYTE, || Presented::parse(bytes));
-            assert!(presented.is_none_or(|shown| !shown.token.is_empty() && shown.token.len() < text.len()));
+            assert!(presented.is_none_or(|presented| !presented.token.is_empty() && presented.token.len() < text.len()));
         }
         b't' => {
             let rules = TokenRules {
@@ -54,7 +54,7 @@ pub(super) fn run(bytes: &[u8]) {
             let (signed, unsigned) = bounded(BYTES + bytes.len() * BYTES_PER_BYTE, || {
                 (rules.check(&text, &keys), rules.check_unsigned(&text))
             });
-            assert!(signed.is_err(), "nobody has signed a token that is valid now");
+            assert!(signed.is_err(), "the input cannot be a signed, unexpired token");
             assert!(unsigned.map_or(true, |token| !token.user.is_empty()), "a token names a user");
         }
         b'w' => {
@@ -67,8 +67,8 @@ pub(super) fn run(bytes: &[u8]) {
             }
         }
         _ => {
-            let folder = tempfile::tempdir().expect("a folder");
-            let path = folder.path().join("store");
+            let dir = tempfile::tempdir().expect("create a directory");
+            let path = dir.path().join("store");
             std::fs::write(&path, bytes).expect("a file");
             let keys = |key: &str| match key {
                 "ssl.truststore.location" | "ssl.keystore.location" => {
@@ -99,7 +99,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         "k-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n",
         "k0\u{0}",
     ];
-    // Self-signed, with every kind of attribute and name that has a rule of its own.
+    // Self-signed, with every kind of attribute and name that needs special parsing.
     let certificate = [b"c", &include_bytes!("../seeds/certificate.der")[..]].concat();
     texts.iter().map(|text| text.as_bytes().to_vec()).chain([jks.to_vec(), certificate]).collect()
 }

@@ -1,6 +1,6 @@
 //! Runs the brokers' blocking work as coroutines, so that other tasks can run between two of its disk calls.
 //!
-//! On a real machine the cleaner, retention, moves and recovery have threads of their own. Here each closure of
+//! On a real machine the cleaner, retention, moves and recovery run on separate threads. Here each closure of
 //! `spawn_blocking` is a *job* with its own stack in the simulation's only thread. The disk suspends a job with [`pause`].
 //!
 //! A suspended job can hold a lock. The standard library waits for a lock with the `futex` system call, so this file replaces
@@ -28,7 +28,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(1);
 
 struct Job {
     host: HostId,
-    /// Yields how long it wants to stay suspended.
+    /// Yields the duration for which the job is suspended.
     coroutine: Coroutine<(), Duration, ()>,
 }
 
@@ -46,7 +46,7 @@ thread_local! {
 pub(crate) fn run(work: Box<dyn FnOnce() + Send>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let id = JOBS_STARTED.replace(JOBS_STARTED.get() + 1);
     let stack = FREE_STACKS.with_borrow_mut(Vec::pop);
-    let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("there is memory for a stack"));
+    let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("allocate a coroutine stack"));
     let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Duration>, ()| {
         YIELDER.set(yielder);
         work();
@@ -75,7 +75,7 @@ pub(crate) fn pause(length: Duration) {
     }
 }
 
-/// Runs each suspended job of `host`, or of all hosts, until its next pause. Returns whether there was one.
+/// Runs each suspended job of `host`, or of all hosts, until its next pause. Returns whether any job ran.
 pub(crate) fn advance(host: Option<HostId>) -> bool {
     let ids: Vec<u64> = SUSPENDED.with_borrow(|jobs| {
         jobs.iter().filter(|(_, job)| host.is_none_or(|host| job.host == host)).map(|(id, _)| *id).collect()

@@ -1,15 +1,15 @@
-//! What must hold in every moment, looked at after each step of the world, and what must hold at the end.
+//! The invariants that are checked after each simulation step, and those that are checked at the end of a run.
 //!
-//! | invariant | looked at |
+//! | invariant | checked |
 //! |---|---|
 //! | one leader per epoch of the quorum, one per leader epoch of a partition | every step |
-//! | the high watermark of a replica never moves back while its process and its epoch last, except among deleted records | every step |
-//! | committed metadata of one offset is the same everywhere; it never shrinks while a process lasts | every step |
+//! | a replica's high watermark never decreases within one process and epoch, except below the log start | every step |
+//! | committed metadata at an offset is identical on all nodes, and its end never decreases within a process | every step |
 //! | in-sync replicas are replicas | every new image |
-//! | a broker that the prober finds gone is gone | every step |
-//! | who begins to lead a partition has everything that was acknowledged | every new leader |
+//! | a broker that the prober reports as down is really down | every step |
+//! | a new partition leader has all acknowledged records | every new leader |
 //! | committed metadata logs match, byte for byte | at the end |
-//! | replicas match, byte for byte, and hold what clients were told | at the end |
+//! | replicas match, byte for byte, and contain all acknowledged records | at the end |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,21 +28,21 @@ use crate::node::Node;
 use crate::storage::Model;
 use crate::transactions::Invariants;
 
-/// Images that are compared with those of others.
+/// Number of recent metadata images that are kept for comparison between nodes.
 const IMAGES_MAX: usize = 256;
 
 type Key = (TopicId, PartitionIndex);
 
-/// What was seen so far.
+/// The state that the invariant checks have observed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     quorum_leaders: BTreeMap<LeaderEpoch, usize>,
     leaders: BTreeMap<(Key, LeaderEpoch), usize>,
-    /// By process, replica and epoch.
+    /// The last leader epoch and high watermark, by node, process and partition.
     high_watermarks: BTreeMap<(usize, u64, Key), (LeaderEpoch, Offset)>,
-    /// The highest that any replica had.
+    /// The highest log start offset that any replica of the partition had.
     log_starts: BTreeMap<Key, Offset>,
-    /// By process, at the last step.
+    /// The replica states at the last step, by node and process.
     replicas: BTreeMap<(usize, u64), Vec<Replica>>,
     images: BTreeMap<Offset, Arc<MetadataImage>>,
     committed: BTreeMap<(usize, u64), Offset>,
@@ -58,7 +58,7 @@ impl Checks {
         Self { storage: Some(storage), ..Self::default() }
     }
 
-    /// After a step.
+    /// Checks the invariants after a simulation step.
     pub(crate) fn step(
         &mut self,
         nodes: &[Node],
@@ -68,12 +68,12 @@ impl Checks {
         self.fencing.step(nodes, history);
         self.transactions.step(nodes, history, written);
         for node in nodes {
-            let Some(sight) = node.sight() else { continue };
-            self.quorum(node, &sight, history);
-            if let Some(newest) = self.image(node, &sight.image(), history) {
+            let Some(inspector) = node.sight() else { continue };
+            self.quorum(node, &inspector, history);
+            if let Some(newest) = self.image(node, &inspector.image(), history) {
                 self.fencing.image(nodes, &newest);
             }
-            let replicas = sight.replicas();
+            let replicas = inspector.replicas();
             if !replicas.is_empty() {
                 node.end_damage();
             }
@@ -86,8 +86,8 @@ impl Checks {
         }
     }
 
-    fn quorum(&mut self, node: &Node, sight: &Sight, history: &History) {
-        let quorum = sight.quorum();
+    fn quorum(&mut self, node: &Node, inspector: &Sight, history: &History) {
+        let quorum = inspector.quorum();
         if !quorum.is_local {
             return;
         }
@@ -101,7 +101,7 @@ impl Checks {
         }
     }
 
-    /// The image, if nobody had it before.
+    /// Checks a node's metadata image. Returns the image if it is newer than all images observed so far.
     fn image(
         &mut self,
         node: &Node,
@@ -114,14 +114,14 @@ impl Checks {
             return None;
         }
         if before.is_some_and(|before| before > offset) {
-            history.violated(format!("node {} goes back from {before:?} to {offset:?}", node.id));
+            history.violated(format!("node {} moves its metadata offset back from {before:?} to {offset:?}", node.id));
         }
         let known = self.images.entry(offset).or_insert_with(|| image.clone());
         if !Arc::ptr_eq(known, image) && **known != **image {
             let parts = difference(known, image);
-            // One that comes of a snapshot does not say since when the features are what they are.
+            // An image loaded from a snapshot lacks the offset of the last feature change, so only the records are compared.
             if !parts.is_empty() {
-                history.violated(format!("node {} has other metadata at {offset:?}: {parts:?}", node.id));
+                history.violated(format!("node {} has different metadata at {offset:?}: {parts:?}", node.id));
             }
         }
         if self.images.len() > IMAGES_MAX {
@@ -156,8 +156,8 @@ impl Checks {
         for replica in replicas {
             let (key, epoch) = ((replica.topic_id, replica.index), replica.leader_epoch);
             let high_watermark = replica.high_watermark;
-            let seen = (epoch, high_watermark);
-            let before = self.high_watermarks.insert((node.id, node.process, key), seen);
+            let observed = (epoch, high_watermark);
+            let before = self.high_watermarks.insert((node.id, node.process, key), observed);
             let log_start = self.log_starts.entry(key).or_default();
             *log_start = replica.log_start.max(*log_start);
             // A follower that is behind the leader's log start discards its log, and a failed call can interrupt that.
@@ -184,7 +184,7 @@ impl Checks {
                 history.violated(format!("nodes {first} and {id} lead {topic}-{index} in {epoch:?}"));
             }
             let place = (replica.topic.to_string(), replica.index.0);
-            // Who learns late that it led for a while may lack what its successors have acknowledged since.
+            // A node that learns late of its leadership may lack records that later leaders have acknowledged.
             let has_successor =
                 self.leaders.range((key, epoch)..).nth(1).is_some_and(|((next, _), _)| *next == key);
             if let Some(storage) = self.storage.as_ref().filter(|_| is_new && !has_successor) {
@@ -199,7 +199,7 @@ impl Checks {
     }
 }
 
-/// What one image has and the other has not, the first of it.
+/// Returns the first few records that only one of the images contains.
 fn difference(one: &MetadataImage, other: &MetadataImage) -> Vec<String> {
     let records = |image: &MetadataImage| -> BTreeSet<String> {
         image.to_records().iter().map(|record| format!("{record:?}")).collect()
@@ -208,15 +208,15 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> Vec<String> {
     one.symmetric_difference(&other).take(4).cloned().collect()
 }
 
-/// What the disk of a node holds of a partition, whatever the disk refuses at the moment.
+/// Reads a partition's batches from the node's disk, bypassing injected disk faults.
 pub(crate) fn log_of(node: &Node, (topic, index): &Place) -> Vec<RecordBatch> {
     batches_of(&node.disk, &folder(&node.disk, topic, *index))
 }
 
-/// Whether every partition has all its replicas in sync, led by the first of them that can, as a controller that leads knows.
+/// Whether all nodes are ready and every partition has a leader and a full ISR, according to the active controller.
 pub(crate) fn is_whole(nodes: &[Node]) -> bool {
-    let sights: Vec<Sight> = nodes.iter().filter_map(Node::sight).collect();
-    let Some(active) = sights.iter().find(|sight| sight.quorum().is_local) else { return false };
+    let inspectors: Vec<Sight> = nodes.iter().filter_map(Node::sight).collect();
+    let Some(active) = inspectors.iter().find(|inspector| inspector.quorum().is_local) else { return false };
     let image = active.image();
     let is_alive = |node: &Node| {
         let id = NodeId(i32::try_from(node.id).unwrap_or(-1));
@@ -225,29 +225,29 @@ pub(crate) fn is_whole(nodes: &[Node]) -> bool {
             && !node.is_in_doubt()
             && image.broker(id).is_some_and(|broker| !broker.fenced)
     };
-    let is_ready = |sight: &Sight| sight.is_ready() && sight.image().next_offset() == image.next_offset();
+    let is_ready = |inspector: &Sight| inspector.is_ready() && inspector.image().next_offset() == image.next_offset();
     let is_in_sync = image.topics().all(|topic| {
         topic.partitions().all(|(_, partition)| {
             let moves = !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty();
             !moves && partition.leader.0 >= 0 && partition.isr.len() == partition.replicas.len()
         })
     });
-    // A process that has just begun is not to be seen, and its former one may not be fenced yet.
-    let are_seen = sights.len() == nodes.len();
-    are_seen && nodes.iter().all(is_alive) && sights.iter().all(is_ready) && is_in_sync
+    // A process that has just started cannot be inspected yet, and its predecessor may not be fenced yet.
+    let all_inspected = inspectors.len() == nodes.len();
+    all_inspected && nodes.iter().all(is_alive) && inspectors.iter().all(is_ready) && is_in_sync
 }
 
-/// When nothing is written any more and everything is healed.
+/// Checks the final invariants, after all writes have stopped and all faults are healed.
 pub(crate) fn at_end(nodes: &[Node], history: &History, places: &[Place]) {
-    let Some(image) = nodes.iter().find_map(Node::sight).map(|sight| sight.image()) else { return };
+    let Some(image) = nodes.iter().find_map(Node::sight).map(|inspector| inspector.image()) else { return };
     for (name, exists) in history.topics() {
         if image.topic(&name).is_some() != exists {
-            history.violated(format!("topic {name}: exists is not {exists}, as was confirmed"));
+            history.violated(format!("topic {name}: expected exists={exists}, as confirmed to the client"));
         }
     }
     for place in places {
         let Some(partition) = image.partition(&place.0, PartitionIndex(place.1)) else {
-            history.violated(format!("{place:?} is gone"));
+            history.violated(format!("{place:?} no longer exists"));
             continue;
         };
         let holders: BTreeSet<i32> = partition.replicas.iter().map(|id| id.0).collect();
@@ -277,9 +277,9 @@ fn compare(holders: &[&Node], place: &Place, history: &History) {
     }
 }
 
-/// Batches of the metadata log at one offset must be the same wherever they are.
+/// Checks that committed metadata batches at the same offset are identical on all nodes.
 fn metadata(nodes: &[Node], history: &History) {
-    let committed = nodes.iter().filter_map(Node::sight).map(|sight| sight.image().next_offset()).min();
+    let committed = nodes.iter().filter_map(Node::sight).map(|inspector| inspector.image().next_offset()).min();
     let mut known = BTreeMap::new();
     for node in nodes {
         for batch in batches_of(&node.disk, &Path::new(DATA).join("__cluster_metadata-0")) {
@@ -295,16 +295,16 @@ fn metadata(nodes: &[Node], history: &History) {
     }
 }
 
-/// Whether the replicas of every partition end at the same offset, all of it committed.
+/// Whether the replicas of every partition end at the same offset and all their records are committed.
 pub(crate) fn is_level(nodes: &[Node]) -> bool {
     uneven(nodes).next().is_none()
 }
 
-/// The replicas of each partition that do not, by node.
+/// Returns the replicas, with their node IDs, of each partition that has not converged.
 fn uneven(nodes: &[Node]) -> impl Iterator<Item = Vec<(usize, Replica)>> {
     let mut all: BTreeMap<Key, Vec<(usize, Replica)>> = BTreeMap::new();
-    for (node, sight) in nodes.iter().filter_map(|node| Some((node.id, node.sight()?))) {
-        for replica in sight.replicas() {
+    for (node, inspector) in nodes.iter().filter_map(|node| Some((node.id, node.sight()?))) {
+        for replica in inspector.replicas() {
             all.entry((replica.topic_id, replica.index)).or_default().push((node, replica));
         }
     }
@@ -315,18 +315,18 @@ fn uneven(nodes: &[Node]) -> impl Iterator<Item = Vec<(usize, Replica)>> {
     })
 }
 
-/// Why a cluster is not whole, in words.
+/// Describes why the cluster is not healthy.
 pub(crate) fn ailments(nodes: &[Node]) -> String {
-    let mut said = Vec::new();
+    let mut problems = Vec::new();
     for node in nodes {
         match node.sight() {
-            None => said.push(format!("node {} does not run", node.id)),
-            Some(sight) => {
-                let (quorum, image) = (sight.quorum(), sight.image());
-                said.push(format!(
+            None => problems.push(format!("node {} is not running", node.id)),
+            Some(inspector) => {
+                let (quorum, image) = (inspector.quorum(), inspector.image());
+                problems.push(format!(
                     "node {}: ready {}, {quorum:?}, metadata {}",
                     node.id,
-                    sight.is_ready(),
+                    inspector.is_ready(),
                     image.next_offset().0
                 ));
                 if quorum.is_local {
@@ -334,7 +334,7 @@ pub(crate) fn ailments(nodes: &[Node]) -> String {
                         let bad = topic
                             .partitions()
                             .filter(|(_, p)| p.isr.len() != p.replicas.len() || p.leader.0 < 0);
-                        said.extend(bad.map(|(index, p)| format!("{}-{}: {p:?}", topic.name, index.0)));
+                        problems.extend(bad.map(|(index, p)| format!("{}-{}: {p:?}", topic.name, index.0)));
                     }
                 }
             }
@@ -344,10 +344,10 @@ pub(crate) fn ailments(nodes: &[Node]) -> String {
         let (topic, index) = (&replicas[0].1.topic, replicas[0].1.index.0);
         let ends =
             replicas.iter().map(|(node, r)| (*node, r.log_end.0, r.high_watermark.0, r.last_stable_offset.0));
-        said.push(format!(
-            "{topic}-{index}: {:?} of node, end, high watermark, last stable offset",
+        problems.push(format!(
+            "{topic}-{index}: (node, log end, high watermark, last stable offset) = {:?}",
             ends.collect::<Vec<_>>()
         ));
     }
-    said.join("; ")
+    problems.join("; ")
 }

@@ -1,7 +1,7 @@
-//! The clients of the simulation: idempotent producers that pipeline, a consumer, an administrator.
+//! The simulated clients: pipelining idempotent producers, a consumer and an admin client.
 //!
-//! They speak by the client of the brokers themselves, run on hosts of their own, and tell the [`History`] what they are
-//! told. A producer repeats a batch until it is acknowledged, as clients with default settings do.
+//! They use the same client library as the brokers, run on separate hosts, and record the responses in the [`History`].
+//! A producer retries a batch until it is acknowledged, like a client with default settings.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,27 +25,27 @@ use crate::counters::count;
 use crate::disk::{Value, values};
 use crate::history::{History, Place};
 
-/// Batches of a lane that are unanswered at a time.
+/// Maximum number of unacknowledged batches per producer.
 const WINDOW: usize = 3;
 const RECORDS_PER_BATCH_MAX: u64 = 4;
 const PADDING_MAX: u64 = 300;
-/// Of a topic that the administrator makes.
+/// Maximum partition count of a topic that the admin client creates.
 const PARTITIONS_MAX: u64 = 6;
-/// Types of elections.
+/// Election types of ElectLeaders.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 const RETRY_PAUSE: Duration = Duration::from_millis(60);
-/// How often the front of a lane may be refused for its sequence: one before it is known to be in the log.
+/// How often a producer's oldest batch may get a sequence error. Its predecessor is acknowledged, so it must be in the log.
 const OUT_OF_ORDER_MAX: u32 = 100;
 
-/// What every client knows.
+/// The state that all clients share.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(crate) bootstrap: Vec<String>,
     pub(crate) history: History,
     pub(crate) stop: CancellationToken,
     pub(crate) seed: u64,
-    /// Acknowledged by the leader alone, and believed to be by all: one of the mistakes that are built in.
+    /// The `acks` of producers. One of the deliberate bugs sets it to 1 while the checks still assume `acks=all`.
     pub(crate) acks: i16,
 }
 
@@ -66,13 +66,13 @@ impl Client {
         Admin::new(bootstrap, Self::options(name))
     }
 
-    /// A connection to one address, whoever is there.
+    /// Connects to `address`, regardless of which node listens there.
     pub(crate) async fn dial(&self, address: &str) -> Option<Connection> {
         Connection::dial(address, Self::options("dialler")).await.ok()
     }
 }
 
-/// Who leads a partition, and the id of its topic.
+/// Returns the topic ID and the leader of a partition.
 async fn leader_of(admin: &Admin, (topic, index): &Place) -> Result<Option<(TopicId, NodeId)>, ClientError> {
     let described = admin.describe_topics(std::slice::from_ref(topic)).await?;
     let Some(Ok(described)) = described.get(topic) else { return Ok(None) };
@@ -115,7 +115,7 @@ impl Lane {
         Self { client, lane, place, admin, random, producer, waiting: VecDeque::new(), next: 0, refused: 0 }
     }
 
-    /// Produces until it is told to stop and everything is acknowledged.
+    /// Produces until the stop token is cancelled and all batches are acknowledged.
     pub(crate) async fn run(mut self) {
         while self.producer.0 < 0 {
             if self.identify().await.is_none() {
@@ -136,8 +136,8 @@ impl Lane {
 
     async fn identify(&mut self) -> Option<()> {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        let answer = self.admin.connection().await.ok()?.send(&request).await.ok()?;
-        self.producer = ProducerId(if answer.error_code == 0 { answer.producer_id } else { -1 });
+        let response = self.admin.connection().await.ok()?.send(&request).await.ok()?;
+        self.producer = ProducerId(if response.error_code == 0 { response.producer_id } else { -1 });
         Some(())
     }
 
@@ -154,29 +154,29 @@ impl Lane {
         self.client.history.sends(self.lane, self.next);
     }
 
-    /// Sends everything that waits, in order, without waiting for answers in between.
+    /// Sends all unacknowledged batches in order, without waiting for responses in between.
     async fn send(&mut self) -> Option<()> {
         let (topic, connection) = connection_to_leader(&self.admin, &self.place).await?;
         let open: Vec<usize> = (0..self.waiting.len()).filter(|at| !self.waiting[*at].is_done).collect();
         let requests: Vec<_> = open.iter().map(|at| self.request(topic, &self.waiting[*at])).collect();
-        let answers = join_all(requests.iter().map(|request| connection.send(request))).await;
-        let mut is_refused = false;
-        for (at, answer) in open.into_iter().zip(answers) {
-            let partition = answer.ok().and_then(|answer| answer.responses.into_iter().next());
+        let responses = join_all(requests.iter().map(|request| connection.send(request))).await;
+        let mut is_rejected = false;
+        for (at, response) in open.into_iter().zip(responses) {
+            let partition = response.ok().and_then(|response| response.responses.into_iter().next());
             let partition = partition.and_then(|topic| topic.partition_responses.into_iter().next());
             let Some(partition) = partition else {
-                is_refused = true;
+                is_rejected = true;
                 continue;
             };
-            is_refused |= !self.take(at, ErrorCode::from(partition.error_code), partition.base_offset);
+            is_rejected |= !self.take(at, ErrorCode::from(partition.error_code), partition.base_offset);
         }
         while self.waiting.pop_front_if(|batch| batch.is_done).is_some() {
             self.refused = 0;
         }
-        (!is_refused).then_some(())
+        (!is_rejected).then_some(())
     }
 
-    /// Whether the batch is acknowledged.
+    /// Handles the response for the batch at index `at`. Returns whether the batch is acknowledged.
     fn take(&mut self, at: usize, code: ErrorCode, base_offset: i64) -> bool {
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
@@ -193,7 +193,7 @@ impl Lane {
                 self.refused += 1;
                 if self.refused == OUT_OF_ORDER_MAX {
                     let batch = &self.waiting[0];
-                    let what = format!("{:?} refuses {batch:?} of lane {}: {code:?}", self.place, self.lane);
+                    let what = format!("{:?} rejects {batch:?} of producer {}: {code:?}", self.place, self.lane);
                     self.client.history.violated(what);
                 }
                 false
@@ -217,7 +217,7 @@ impl Lane {
     }
 }
 
-/// Reads partitions from their beginning until it is told to stop.
+/// Consumes the partitions from offset 0 until the stop token is cancelled.
 pub(crate) async fn consume(client: Client, places: Vec<Place>) {
     let admin = client.admin("consumer");
     let mut positions: BTreeMap<Place, i64> = places.into_iter().map(|place| (place, 0)).collect();
@@ -243,8 +243,8 @@ async fn read(client: &Client, admin: &Admin, place: &Place, position: &mut i64)
     let topics =
         vec![FetchTopic { topic: place.0.as_str().into(), topic_id: topic.0, partitions: vec![partition] }];
     let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics, ..Default::default() };
-    let answer = connection.send(&request).await.ok()?;
-    let partition = answer.responses.into_iter().next()?.partitions.into_iter().next()?;
+    let response = connection.send(&request).await.ok()?;
+    let partition = response.responses.into_iter().next()?.partitions.into_iter().next()?;
     let code = ErrorCode::from(partition.error_code);
     let Some(Records::Bytes(records)) = partition.records.filter(|_| code == ErrorCode::None) else {
         if code == ErrorCode::OffsetOutOfRange {
@@ -263,26 +263,26 @@ async fn read(client: &Client, admin: &Admin, place: &Place, position: &mut i64)
     Some(())
 }
 
-/// Changes the cluster's metadata at random until it is told to stop. Until the end, it decides about partitions that have
-/// nothing left.
+/// Makes random metadata changes until the stop token is cancelled. Then requests unclean elections for topics with one
+/// replica until `end` is cancelled.
 pub(crate) async fn administrate(client: Client, end: CancellationToken, nodes: usize, places: Vec<Place>) {
     let admin = client.admin("admin");
     let mut random = Random::new(client.seed ^ 0xad);
-    let mut made: Vec<String> = Vec::new();
-    // A partition whose only replica lost its disk begins anew once somebody asks for that.
+    let mut created: Vec<String> = Vec::new();
+    // A partition whose only replica lost its disk needs an unclean election to restart with an empty log.
     let mut singles: Vec<String> = Vec::new();
     while !client.stop.is_cancelled() {
         sleep(Duration::from_millis(random.between(100, 1_500))).await;
         match random.below(6) {
             0 | 1 => {
                 let factor = i16::try_from(random.between(1, 3)).unwrap_or(1);
-                create(&client, &admin, (&mut made, factor), &mut random).await;
-                singles.extend(made.last().filter(|_| factor == 1).cloned());
+                create(&client, &admin, (&mut created, factor), &mut random).await;
+                singles.extend(created.last().filter(|_| factor == 1).cloned());
             }
-            2 => delete(&client, &admin, &mut made, &mut random).await,
+            2 => delete(&client, &admin, &mut created, &mut random).await,
             3 => elect(&admin, PREFERRED, None).await,
             4 => reassign(&admin, nodes, &places, &mut random).await,
-            _ => grow(&admin, &made, &mut random).await,
+            _ => grow(&admin, &created, &mut random).await,
         }
     }
     while !end.is_cancelled() {
@@ -294,17 +294,17 @@ pub(crate) async fn administrate(client: Client, end: CancellationToken, nodes: 
 async fn create(
     client: &Client,
     admin: &Admin,
-    (made, factor): (&mut Vec<String>, i16),
+    (created, factor): (&mut Vec<String>, i16),
     random: &mut Random,
 ) {
-    let name = format!("extra-{}", made.len());
+    let name = format!("extra-{}", created.len());
     let topic = NewTopic {
         name: name.clone(),
         partitions: Some(i32::try_from(random.between(1, 4)).unwrap_or(1)),
         replication_factor: Some(factor),
         configs: BTreeMap::new(),
     };
-    made.push(name.clone());
+    created.push(name.clone());
     if let Ok(done) = admin.create_topics(&[topic], false).await
         && done.values().all(Result::is_ok)
     {
@@ -313,8 +313,8 @@ async fn create(
     }
 }
 
-async fn delete(client: &Client, admin: &Admin, made: &mut [String], random: &mut Random) {
-    let Some(name) = random.pick(made).cloned() else { return };
+async fn delete(client: &Client, admin: &Admin, created: &mut [String], random: &mut Random) {
+    let Some(name) = random.pick(created).cloned() else { return };
     client.history.topic_is_unclear(&name);
     if let Ok(done) = admin.delete_topics(std::slice::from_ref(&name)).await
         && done.values().all(Result::is_ok)
@@ -337,7 +337,7 @@ async fn elect(admin: &Admin, election_type: i8, topics: Option<&[String]>) {
     if let Ok(connection) = admin.connection().await
         && connection.send(&request).await.is_ok()
     {
-        count("elections asked for", 1);
+        count("elections requested", 1);
     }
 }
 
@@ -349,14 +349,14 @@ async fn reassign(admin: &Admin, nodes: usize, places: &[Place], random: &mut Ra
         replicas.remove(usize::try_from(at).unwrap_or(0));
     }
     replicas.rotate_left(usize::try_from(random.below(3)).unwrap_or(0));
-    let wanted = BTreeMap::from([((topic, PartitionIndex(index)), replicas)]);
-    if admin.alter_reassignments(&wanted).await.is_ok_and(|done| done.values().all(Result::is_ok)) {
+    let assignments = BTreeMap::from([((topic, PartitionIndex(index)), replicas)]);
+    if admin.alter_reassignments(&assignments).await.is_ok_and(|done| done.values().all(Result::is_ok)) {
         count("reassignments", 1);
     }
 }
 
-async fn grow(admin: &Admin, made: &[String], random: &mut Random) {
-    let Some(name) = random.pick(made).cloned() else { return };
+async fn grow(admin: &Admin, created: &[String], random: &mut Random) {
+    let Some(name) = random.pick(created).cloned() else { return };
     let counts = BTreeMap::from([(name, i32::try_from(random.between(2, PARTITIONS_MAX)).unwrap_or(2))]);
     if admin.create_partitions(&counts).await.is_ok_and(|done| done.values().all(Result::is_ok)) {
         count("topics grown", 1);

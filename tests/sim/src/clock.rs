@@ -1,5 +1,5 @@
-//! The two calls of the system by which a process learns what no seed decides: the time and random bytes. Their symbols are
-//! replaced in this binary; on a thread that simulates they answer from the world and the seed, on others as ever.
+//! Replaces the two C library functions that are sources of nondeterminism: the clock and random bytes. On a simulation
+//! thread they return virtual time and seeded bytes. On other threads they make the real system call.
 //!
 //! This is what makes `RandomState`, `rand`, `uuid`, tokio's `select!` and the clocks of the standard library the same in
 //! every run of a seed.
@@ -13,7 +13,7 @@ use milena_protocol::Timestamp;
 use milena_sim_runtime::Random;
 use tokio::time::Instant;
 
-/// What the monotonic clock says when a world begins.
+/// The value of the monotonic clock at the start of a simulation.
 const UPTIME: Duration = Duration::from_secs(1_000_000);
 
 thread_local! {
@@ -22,31 +22,31 @@ thread_local! {
     static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From here on this thread has only virtual time and the randomness of `seed`.
+/// Switches this thread to virtual time and to random bytes derived from `seed`.
 pub(crate) fn simulate(seed: u64) {
     RANDOM.set(Some(Random::new(seed ^ 0x5eed)));
     IS_SIMULATED.set(true);
 }
 
-/// Real seconds for each second of work after which a process must be waiting for itself, however busy the machine is.
+/// Wall-clock seconds allowed per CPU second. A process that needs more is deadlocked, even on a busy machine.
 const REAL_SECONDS_PER_SECOND: u32 = 15;
 
-/// Ends the process after so many seconds of work: virtual time may have come to a standstill.
+/// Terminates the process after `seconds` of CPU time, in case virtual time stops advancing.
 pub(crate) fn limit(seconds: u32) {
     let limit = libc::rlimit { rlim_cur: seconds.into(), rlim_max: seconds.into() };
-    // SAFETY: the limit is read and not kept; the alarm involves no memory.
+    // SAFETY: `setrlimit` only reads `limit` during the call, and `alarm` accesses no memory.
     unsafe {
         libc::setrlimit(libc::RLIMIT_CPU, &raw const limit);
         libc::alarm(seconds * REAL_SECONDS_PER_SECOND);
     }
 }
 
-/// Time passes from here on. To be called in the runtime of the world.
+/// Starts the virtual clock. Must be called inside the simulation's runtime.
 pub(crate) fn begin() {
     BEGAN.set(Some(Instant::now()));
 }
 
-/// The time of day on the host whose task calls.
+/// Returns the wall-clock time of the calling task's host.
 pub(crate) fn now() -> Timestamp {
     Timestamp(milena_sim_runtime::time_of_day(since_begin()).as_millis() as i64)
 }
@@ -58,7 +58,7 @@ fn since_begin() -> Duration {
     }
 }
 
-/// Stands in for the C library's.
+/// Replaces the C library's `clock_gettime`.
 ///
 /// # Safety
 /// `time` points to a `timespec` that may be written.
@@ -81,7 +81,7 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
     0
 }
 
-/// Stands in for the C library's.
+/// Replaces the C library's `getrandom`.
 ///
 /// # Safety
 /// `buffer` points to `length` bytes that may be written.

@@ -1,7 +1,7 @@
-//! Members of a consumer group (KIP-848) that join, leave and fall silent.
+//! Members of a consumer group (KIP-848) that join, leave and stop sending heartbeats.
 //!
-//! - A partition has one owner. A member may get a partition that another member has not given up only if that member was
-//!   fenced: it must never reach the epoch of the new owner without joining anew.
+//! - A partition has one owner. A member may get a partition that another member has not released only if that other member was
+//!   fenced. The fenced member must not reach the new owner's epoch without rejoining.
 //! - Once the faults have ended, every partition gets an owner and all members reach one epoch.
 
 use std::collections::BTreeMap;
@@ -23,20 +23,20 @@ use crate::history::Place;
 
 const GROUP: &str = "assigned";
 pub(crate) const MEMBERS: usize = 3;
-/// Longer than a session.
+/// How long a member stops sending heartbeats. Longer than the session timeout.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// What a member believes since it last joined.
+/// A member's own view of its state since it last joined.
 #[derive(Debug, Default)]
 struct Belief {
     epoch: i32,
-    /// Each partition with the epoch at which it came.
+    /// Each owned partition, with the epoch in which it was assigned.
     owned: BTreeMap<i32, i32>,
-    /// Another member has had one of these partitions at this epoch.
+    /// The epoch at which another member was assigned one of these partitions.
     fenced_at: Option<i32>,
 }
 
-/// The beliefs of all members, and whether they were stable after the faults.
+/// The views of all members, and whether the group became stable after the faults.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Owners(Arc<Mutex<([Belief; MEMBERS], bool)>>);
 
@@ -46,8 +46,8 @@ impl Owners {
     }
 
     fn assigned(&self, client: &Client, member: usize, epoch: i32, partitions: &[i32]) {
-        let beliefs = &mut self.lock().0;
-        let own = &mut beliefs[member];
+        let views = &mut self.lock().0;
+        let own = &mut views[member];
         own.owned
             .keys()
             .filter(|index| !partitions.contains(index))
@@ -55,32 +55,32 @@ impl Owners {
         own.owned =
             partitions.iter().map(|index| (*index, own.owned.get(index).copied().unwrap_or(epoch))).collect();
         own.epoch = epoch;
-        for (_, other) in beliefs.iter_mut().enumerate().filter(|(other, _)| *other != member) {
+        for (_, other) in views.iter_mut().enumerate().filter(|(other, _)| *other != member) {
             if partitions.iter().any(|index| other.owned.get(index).is_some_and(|since| *since <= epoch)) {
                 other.fenced_at.get_or_insert(epoch);
             }
         }
-        if beliefs.iter().any(|belief| belief.fenced_at.is_some_and(|at| belief.epoch >= at)) {
-            client.history.violated(format!("a partition has two owners: {beliefs:?}"));
+        if views.iter().any(|view| view.fenced_at.is_some_and(|at| view.epoch >= at)) {
+            client.history.violated(format!("a partition has two owners: {views:?}"));
         }
     }
 
     fn were_stable(&self, partitions: usize) -> bool {
-        let (beliefs, were_stable) = &mut *self.lock();
-        *were_stable |= beliefs
+        let (views, were_stable) = &mut *self.lock();
+        *were_stable |= views
             .iter()
-            .all(|belief| belief.epoch == beliefs[0].epoch && belief.owned.len() == partitions / MEMBERS);
+            .all(|view| view.epoch == views[0].epoch && view.owned.len() == partitions / MEMBERS);
         *were_stable
     }
 }
 
-/// One member, until the group is stable after the faults.
-pub(crate) async fn member(client: Client, owners: Owners, number: usize, places: Vec<Place>) {
+/// Runs one member until the group is stable after the faults.
+pub(crate) async fn member(client: Client, owners: Owners, number: usize, partitions: Vec<Place>) {
     let (admin, mut random) =
         (client.admin("consumer"), Random::new(client.seed ^ 0x848 ^ (number as u64) << 40));
     let first = |random: &mut Random| {
         owners.lock().0[number] = Belief::default();
-        let (topic, by_pattern) = (places[0].0.as_str(), random.one_in(4));
+        let (topic, by_pattern) = (partitions[0].0.as_str(), random.one_in(4));
         Request {
             group_id: GROUP.into(),
             member_id: format!("{number}-{}", random.below(u64::MAX)).into(),
@@ -92,7 +92,7 @@ pub(crate) async fn member(client: Client, owners: Owners, number: usize, places
         }
     };
     let mut request = first(&mut random);
-    while !(client.stop.is_cancelled() && owners.were_stable(places.len())) {
+    while !(client.stop.is_cancelled() && owners.were_stable(partitions.len())) {
         match heartbeat(&admin, &request)
             .await
             .map(|response| (ErrorCode::from(response.error_code), response))
@@ -112,9 +112,9 @@ pub(crate) async fn member(client: Client, owners: Owners, number: usize, places
                 request = first(&mut random);
             }
             Ok((code, _)) if !code.retriable() => {
-                client.history.violated(format!("a heartbeat is answered with {code}"))
+                client.history.violated(format!("a heartbeat fails with {code}"))
             }
-            // The heartbeat may still arrive, with a list of partitions that is no longer true.
+            // Rejoin, because the heartbeat may still arrive with an outdated list of partitions.
             Err(ClientError::Timeout { .. }) => request = first(&mut random),
             _ => {}
         }

@@ -1,6 +1,6 @@
-//! What a seed reached: faults that were done, and what the brokers said that they did about them.
+//! Counts the events that a seed reached: injected faults and the brokers' reactions to them.
 //!
-//! Brokers are not asked: a layer under their log lines counts those that tell of a transition.
+//! The brokers are not queried. A tracing layer counts the log lines that report a state transition.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::fmt;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// Log lines that count, by how they begin, and their names here.
+/// The counted log lines: the prefix of the message, and the name of its counter.
 const TOLD: [(&str, &str); 12] = [
     (GONE, "brokers found gone by the prober"),
     ("truncated log to follow the leader", "truncations"),
@@ -25,7 +25,7 @@ const TOLD: [(&str, &str); 12] = [
     ("answering before this broker has seen", "answers before the metadata"),
 ];
 
-/// The log line of the prober that finds a broker gone.
+/// The log line that the failure detector writes for a dead broker.
 const GONE: &str = "nobody listens where a broker was";
 
 thread_local! {
@@ -33,30 +33,30 @@ thread_local! {
     static COUNTS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Counts something.
+/// Adds `times` to the counter `name`.
 pub(crate) fn count(name: &'static str, times: u64) {
     COUNTS.with_borrow_mut(|counts| *counts.entry(name).or_default() += times);
 }
 
-/// Everything that was counted.
+/// Returns all counters.
 pub(crate) fn counts() -> BTreeMap<&'static str, u64> {
     COUNTS.with_borrow(Clone::clone)
 }
 
-/// Registrations of brokers that were found gone since this was asked last: the node, and the broker epoch.
+/// Returns the node id and broker epoch of each broker that was detected as dead since the last call.
 pub(crate) fn found_gone() -> Vec<(usize, i64)> {
     GONE_SINCE.take()
 }
 
-/// Counts log lines.
+/// The tracing layer that counts log lines.
 pub(crate) struct Listener;
 
 impl<S: tracing::Subscriber> Layer<S> for Listener {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
         let mut message = Message::default();
         event.record(&mut message);
-        let told = TOLD.iter().find(|(beginning, _)| message.text.starts_with(beginning));
-        told.into_iter().for_each(|(_, name)| count(name, 1));
+        let matched = TOLD.iter().find(|(beginning, _)| message.text.starts_with(beginning));
+        matched.into_iter().for_each(|(_, name)| count(name, 1));
         if message.text == GONE {
             let broker = usize::try_from(message.broker).unwrap_or(0);
             GONE_SINCE.with_borrow_mut(|gone| gone.push((broker, message.broker_epoch)));

@@ -1,15 +1,15 @@
-//! What is done to a cluster, and undone again.
+//! Injects faults into a cluster and undoes them.
 //!
 //! | fault | undone by |
 //! |---|---|
-//! | a process is killed, all processes are, the leader of the quorum and those who vote for another, a process is told to end | a start |
-//! | a node loses its power, and writes that were not synced, or parts of them | power and a start |
-//! | a process is stopped | its going on |
-//! | a node is cut from another or from all, in one direction or both | healing; what was sent meanwhile arrives then |
+//! | one process is killed; all are killed; the quorum leader and the voters in the next election are killed; a process shuts down | a restart |
+//! | a node loses power, and with it all or some of its unsynced writes | power and a restart |
+//! | a process is paused | resuming it |
+//! | a node is disconnected from another node or from all, in one or both directions | reconnecting; data sent in the meantime then arrives |
 //! | connections are reset | - |
-//! | the network is slow | an ordinary one |
-//! | a disk is full, fails, or holds a damaged log: see [`disks`] | room; a start |
-//! | a disk is lost: see [`losses`] | a start; a disk that was not mounted comes back later |
+//! | the network is slow | restoring the normal latency |
+//! | a disk is full, fails, or holds a damaged log: see [`disks`] | freeing space; a restart |
+//! | a disk is lost: see [`losses`] | a restart; an unmounted disk is mounted again later |
 //! | a clock is wrong | - |
 
 use std::cmp::Reverse;
@@ -34,25 +34,25 @@ mod losses;
 const LATENCY_MS: (u64, u64) = (1, 4);
 /// Bounds of the time between two faults of the storage workload, in milliseconds.
 const STORAGE_PAUSE_MS: (u64, u64) = (50, 900);
-/// Bounds of the difference between a wrong clock and the right one, in milliseconds.
+/// Maximum clock skew, in milliseconds.
 const SKEW_MS_MAX: u64 = 20_000;
 
-/// How a fault ends.
+/// The action that ends a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Undo {
     Start(usize),
-    /// The middle of a race for votes: one who may just have voted is killed, and is back at once.
+    /// Kills and immediately restarts a node during an election, when it may just have voted.
     Bounce(usize),
     Resume(usize),
     Heal(usize, usize),
     Hurry,
     Mend(usize),
     RestartAfterEio(usize),
-    /// The second disk is mounted again, or comes back as it was.
+    /// The second disk is mounted again, or restored to an earlier state.
     Remount(usize),
 }
 
-/// What is wrong at the moment.
+/// The fault injector and its active faults.
 pub(crate) struct Faults {
     random: Random,
     nodes: Nodes,
@@ -60,14 +60,14 @@ pub(crate) struct Faults {
     features: Features,
     workload: Workload,
     undo: BinaryHeap<Reverse<(Instant, Undo)>>,
-    /// Faults come thick and fast, on the processes above all.
+    /// True if faults are very frequent, especially process faults.
     is_storm: bool,
-    /// Faults of processes and of the network are rare, so that logs grow and all replicas are often in sync.
+    /// True if process and network faults are rare, so that logs grow and all replicas are often in sync.
     is_calm: bool,
 }
 
 impl Faults {
-    /// A vote that is forgotten shows where votes are frequent.
+    /// Creates the injector. `forgets_votes` forces frequent faults, because a lost vote shows only with frequent elections.
     pub(crate) fn new(
         mut random: Random,
         nodes: Nodes,
@@ -81,7 +81,7 @@ impl Faults {
         Self { random, nodes, history, features, workload, undo: BinaryHeap::new(), is_storm, is_calm }
     }
 
-    /// Does faults for so long.
+    /// Injects faults for the duration `length`.
     pub(crate) async fn run(&mut self, length: Duration) {
         milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1);
         let end = Instant::now() + length;
@@ -123,7 +123,7 @@ impl Faults {
         self.mind_processes().await;
     }
 
-    /// Ends all that is wrong, clocks excepted. Disks stay as they are.
+    /// Ends all faults except clock skew. The contents of the disks are not restored.
     pub(crate) async fn heal(&mut self) {
         self.undo.retain(|Reverse((_, undo))| !matches!(undo, Undo::Remount(_)));
         while let Some(Reverse((_, undo))) = self.undo.pop() {
@@ -138,7 +138,7 @@ impl Faults {
         self.undo.push(Reverse((Instant::now() + after, undo)));
     }
 
-    /// Sees to processes that ended: those that were told to, or whose disk failed, are started again later.
+    /// Handles processes that have exited. Those that were shut down or had a disk failure are restarted later.
     pub(crate) async fn mind_processes(&mut self) {
         for at in 0..self.count() {
             let ended = self.node(at, |node| node.ended().filter(|_| node.is_up));
@@ -149,12 +149,12 @@ impl Faults {
                 Ok(()) => occur(Feature::CleanStops, "orderly ends"),
                 Err(_) if had_errors => count("ends for a failed disk", 1),
                 Err(_) if is_leaving => count("ends of those that were leaving", 1),
-                Err(error) => self.history.violated(format!("node {} ended by itself: {error}", at + 1)),
+                Err(error) => self.history.violated(format!("node {} exited unexpectedly: {error}", at + 1)),
             }
             self.kill(at).await;
             self.later(10, 2_000, Undo::Start(at));
             if self.undo.len() == 1 {
-                // Nobody undoes any more.
+                // No other undo action is pending, so the undo loop may have ended. Restart the node now.
                 self.heal_one().await;
             }
         }
@@ -174,12 +174,12 @@ impl Faults {
         act(&mut self.nodes.borrow_mut()[at])
     }
 
-    #[expect(clippy::await_holding_refcell_ref, reason = "who looks on meanwhile tries, and looks later")]
+    #[expect(clippy::await_holding_refcell_ref, reason = "concurrent observers use try_borrow and retry later")]
     async fn kill(&self, at: usize) {
         self.nodes.borrow_mut()[at].kill().await;
     }
 
-    #[expect(clippy::await_holding_refcell_ref, reason = "who looks on meanwhile tries, and looks later")]
+    #[expect(clippy::await_holding_refcell_ref, reason = "concurrent observers use try_borrow and retry later")]
     async fn power_off(&self, at: usize, survival: Survival) {
         self.nodes.borrow_mut()[at].power_off(survival).await;
     }
@@ -275,9 +275,10 @@ impl Faults {
         }
     }
 
-    /// The leader of the quorum is gone, and while the others elect another, one of them forgets what it did not write.
+    /// Kills the quorum leader, then restarts the other nodes during the election, so that they lose any vote that they did not
+    /// persist.
     async fn race_votes(&mut self) {
-        let leads = |node: &Node| node.sight().is_some_and(|sight| sight.quorum().is_local);
+        let leads = |node: &Node| node.sight().is_some_and(|probe| probe.quorum().is_local);
         let leader = self.nodes.borrow().iter().position(leads);
         let Some(leader) = leader.filter(|at| self.node(*at, |node| node.is_up && !node.is_leaving)) else {
             return;

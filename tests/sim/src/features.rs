@@ -1,4 +1,4 @@
-//! The features that a seed enables, and the record of those that really occurred in its run.
+//! The features that a seed enables, and the record of the features that actually occurred in its run.
 //!
 //! `one` prints the features that occurred. `many` counts, for each pair of them, the runs in which both occurred.
 
@@ -9,16 +9,16 @@ use milena_sim_runtime::Random;
 
 use crate::counters::count;
 
-/// A behaviour of logs, clients or machines. Each variant says when it counts as occurred.
+/// A behaviour of logs, clients or machines. The comment on each variant states when it counts as occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Feature {
     /// One replica rolled several segments of less than a second each.
     SmallSegments,
-    /// A record was deleted that only `retention.ms` allowed to delete.
+    /// A record was deleted, and only `retention.ms` allowed that.
     TimeRetention,
-    /// A record was deleted that only `retention.bytes` allowed to delete.
+    /// A record was deleted, and only `retention.bytes` allowed that.
     SizeRetention,
-    /// A record was deleted that only a DeleteRecords request allowed to delete.
+    /// A record was deleted, and only a DeleteRecords request allowed that.
     DeleteRecords,
     /// A fetch skipped a record that the cleaner had removed.
     Compaction,
@@ -51,7 +51,7 @@ pub(crate) enum Feature {
 }
 
 impl Feature {
-    /// The name on the command line and in reports.
+    /// Returns the name used on the command line and in reports.
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
@@ -60,7 +60,7 @@ impl Feature {
         1 << self as u32
     }
 
-    /// In how many of four seeds the feature is enabled. Features that often fail to occur get more seeds.
+    /// Returns in how many of four seeds the feature is enabled. Features that often fail to occur get more seeds.
     fn seeds_of_four(self) -> u64 {
         match self {
             Self::CleanStops | Self::Kills | Self::PowerLosses => 4,
@@ -79,7 +79,7 @@ impl Features {
         self.0 & feature.bit() != 0
     }
 
-    /// The names, separated by commas.
+    /// Returns the comma-separated names.
     pub(crate) fn names(self) -> String {
         let members = Feature::value_variants().iter().filter(|feature| self.has(**feature));
         members.map(|feature| feature.name()).collect::<Vec<_>>().join(",")
@@ -107,7 +107,7 @@ pub(crate) struct Switches {
 }
 
 impl Switches {
-    /// The features of a run. A switch does not change the choice of the other features.
+    /// Selects the features of a run. A switch does not affect the random choice of the other features.
     pub(crate) fn select(&self, random: &mut Random) -> Features {
         if !self.only.is_empty() {
             return self.only.iter().copied().collect();
@@ -119,11 +119,11 @@ impl Switches {
         Feature::value_variants().iter().copied().filter(is_enabled).collect()
     }
 
-    /// The same switches as command-line arguments.
+    /// Returns the switches as command-line arguments.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let lists = [("with", &self.with), ("without", &self.without), ("only", &self.only)];
-        let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
-        given
+        let non_empty = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        non_empty
             .map(|(name, list)| format!("--{name}={}", list.iter().copied().collect::<Features>().names()))
             .collect()
     }
@@ -139,7 +139,7 @@ pub(crate) fn occur(feature: Feature, name: &'static str) {
     count(name, 1);
 }
 
-/// The features that occurred so far.
+/// Returns the features that have occurred so far.
 pub(crate) fn occurred() -> Features {
     OCCURRED.get()
 }

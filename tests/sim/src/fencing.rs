@@ -1,5 +1,5 @@
-//! Why brokers are fenced. The prober may find a broker gone only when the process that has the registration has ended, or
-//! is ending: one that is paused, slow or cut off is never declared dead by it, its session decides.
+//! Checks why brokers are fenced. The failure detector may declare a broker dead only if the registered process has exited or is
+//! exiting. A paused, slow or disconnected broker must be fenced only by its session timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,33 +9,33 @@ use crate::counters::{count, found_gone};
 use crate::history::History;
 use crate::node::Node;
 
-/// A registration: the node, and the broker epoch.
+/// A broker registration: the node id and the broker epoch.
 pub(crate) type Registration = (usize, i64);
 
-/// What is known of registrations.
+/// The observed state of broker registrations.
 #[derive(Debug, Default)]
 pub(crate) struct Fencing {
-    /// Whether the cluster counts on them.
+    /// For each registration, whether it is unfenced.
     served: BTreeMap<Registration, bool>,
-    /// Those that the prober found gone.
+    /// The registrations that the failure detector declared dead.
     gone: BTreeSet<Registration>,
 }
 
 impl Fencing {
-    /// Whom the prober found gone since the last step has no process that could know of its registration.
+    /// Checks that no broker declared dead since the last step still has a running process with that registration.
     pub(crate) fn step(&mut self, nodes: &[Node], history: &History) {
         for (id, epoch) in found_gone() {
             self.gone.insert((id, epoch));
             let Some(node) = nodes.iter().find(|node| node.id == id) else { continue };
             let is_ending = node.is_leaving || node.injector.had_errors() || node.has_ended();
-            let lives = node.sight().and_then(|sight| sight.broker_epoch()) == Some(epoch);
-            if lives && !is_ending {
-                history.violated(format!("broker {id} is declared dead in epoch {epoch}, and lives"));
+            let is_alive = node.sight().and_then(|probe| probe.broker_epoch()) == Some(epoch);
+            if is_alive && !is_ending {
+                history.violated(format!("broker {id} is declared dead in epoch {epoch}, but it is still running"));
             }
         }
     }
 
-    /// Counts who is fenced in a new image, and why.
+    /// Counts the brokers that a new image fences, by reason.
     pub(crate) fn image(&mut self, nodes: &[Node], image: &MetadataImage) {
         for broker in image.brokers() {
             let id = usize::try_from(broker.id.0).unwrap_or(0);

@@ -1,9 +1,8 @@
-//! Members of a consumer group that share the partitions of the topic and commit ever higher offsets.
+//! Members of a consumer group that share the partitions of the topic and commit increasing offsets.
 //!
-//! A commit that was acknowledged is never lost: whoever owns the partition in that generation or a later one, once the
-//! coordinator has synchronised it, is told that offset or a higher one, and never one that nobody sent. Where a commit got
-//! no answer it may still arrive: the member joins again, under other metadata, so that the generation to which the late one
-//! belongs is over before it commits more.
+//! An acknowledged commit is never lost. After SyncGroup, the partition's owner in that generation or a later one must fetch that
+//! offset or a higher one, and never an offset that no member sent. A commit without a response may still arrive. The member then
+//! rejoins with different metadata, so that the generation of the late commit ends before it commits again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,27 +25,27 @@ use crate::clients::Client;
 use crate::counters::count;
 use crate::history::Place;
 
-/// The group and the members that it has.
+/// The group id and the number of its members.
 const GROUP: &str = "readers";
 pub(crate) const MEMBERS: u64 = 2;
 const SESSION_MS: i32 = 2_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(80);
-/// Commits between two joins of a member that nothing disturbs.
+/// Maximum number of commits before an undisturbed member rejoins.
 const COMMITS_MAX: u64 = 12;
-/// One in so many members is away for longer than its session, before it joins again.
+/// With a probability of one in this many, a member pauses for longer than its session timeout before it rejoins.
 const AWAY_ONE_IN: u64 = 8;
-/// The last versions that name topics instead of their ids.
+/// The last API versions that identify topics by name instead of id.
 const COMMIT_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 7;
 
-/// A generation, as its member knows it, and the way to the coordinator that synchronised it.
+/// A member's state in one generation, and its connection to the coordinator that completed the SyncGroup.
 struct Membership {
     coordinator: Connection,
     generation: i32,
     owned: Vec<i32>,
 }
 
-/// One member.
+/// One member of the group.
 pub(crate) struct Member {
     client: Client,
     admin: Admin,
@@ -58,14 +57,14 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    pub(crate) fn new(client: Client, number: u64, places: Vec<Place>) -> Self {
+    pub(crate) fn new(client: Client, number: u64, partitions: Vec<Place>) -> Self {
         let random = Random::new(client.seed ^ 0x6e0b ^ number << 40);
         let admin = client.admin("member");
         let id = ByteString::default();
-        Self { client, admin, random, places, id, joins: 0, last_coordinator: None }
+        Self { client, admin, random, places: partitions, id, joins: 0, last_coordinator: None }
     }
 
-    /// Commits until it is told to stop, which is when nothing is broken any more, and looks at what is committed then.
+    /// Commits until the client is stopped, which happens after all faults are healed. Then verifies the committed offsets.
     pub(crate) async fn run(mut self) {
         while !self.client.stop.is_cancelled() {
             let is_disturbed = self.one_generation().await.is_none();
@@ -81,7 +80,7 @@ impl Member {
         }
     }
 
-    /// Joins, reads what is committed and commits more; `None` where something came between.
+    /// Joins the group, fetches the committed offsets and commits higher ones. Returns `None` if a request fails.
     async fn one_generation(&mut self) -> Option<()> {
         let membership = self.join().await?;
         count("generations joined", 1);
@@ -105,8 +104,8 @@ impl Member {
             coordinator_keys: vec![GROUP.into()],
             ..Default::default()
         };
-        let answer = self.admin.connection().await.ok()?.send(&request).await.ok()?;
-        let found = answer.coordinators.first().filter(|found| found.error_code == 0)?.node_id;
+        let response = self.admin.connection().await.ok()?.send(&request).await.ok()?;
+        let found = response.coordinators.first().filter(|found| found.error_code == 0)?.node_id;
         if self.last_coordinator.replace(found) != Some(found) {
             count("coordinators found", 1);
         }
@@ -117,11 +116,11 @@ impl Member {
         let coordinator = self.coordinator().await?;
         self.joins += 1;
         let joined = match self.ask_to_join(&coordinator).await? {
-            told if ErrorCode::from(told.error_code) == ErrorCode::MemberIdRequired => {
-                self.id = told.member_id;
+            response if ErrorCode::from(response.error_code) == ErrorCode::MemberIdRequired => {
+                self.id = response.member_id;
                 self.ask_to_join(&coordinator).await?
             }
-            told => told,
+            response => response,
         };
         match ErrorCode::from(joined.error_code) {
             ErrorCode::None => self.id = joined.member_id.clone(),
@@ -145,7 +144,7 @@ impl Member {
         Some(Membership { coordinator, generation: joined.generation_id, owned })
     }
 
-    /// Other metadata each time, so that each is the beginning of a generation.
+    /// Sends a JoinGroup request. Each join has different metadata, so that it starts a new generation.
     async fn ask_to_join(&self, coordinator: &Connection) -> Option<JoinGroupResponse> {
         let metadata = Bytes::copy_from_slice(&self.joins.to_be_bytes());
         let request = JoinGroupRequest {
@@ -160,9 +159,9 @@ impl Member {
         coordinator.send(&request).await.ok()
     }
 
-    /// A partition is one byte, as nobody but the members reads it.
+    /// Assigns the partitions round-robin. Each partition is encoded as one byte, because only the members read the assignment.
     fn assignments(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
-        let of_member = |at: usize| {
+        let partitions_for = |at: usize| {
             let mine = self.places.iter().skip(at).step_by(joined.members.len().max(1));
             mine.filter_map(|(_, index)| u8::try_from(*index).ok()).collect::<Vec<u8>>()
         };
@@ -170,22 +169,22 @@ impl Member {
         members
             .map(|(at, member)| SyncGroupRequestAssignment {
                 member_id: member.member_id.clone(),
-                assignment: of_member(at).into(),
+                assignment: partitions_for(at).into(),
             })
             .collect()
     }
 
-    /// What is committed of the member's partitions: 0 where nothing is.
+    /// Returns the committed offsets of the member's partitions, with 0 for a partition without a commit.
     async fn owned_offsets(&self, membership: &Membership) -> Option<BTreeMap<i32, i64>> {
-        let floor = |place: &Place| self.client.history.committed_until(place, membership.generation);
+        let floor = |partition_key: &Place| self.client.history.committed_until(partition_key, membership.generation);
         self.fetch(&membership.coordinator, &membership.owned, floor).await
     }
 
-    /// At the end: what is committed is what was acknowledged, or more.
+    /// The final check: the committed offsets are at least the acknowledged ones.
     async fn compare(&mut self) -> Option<()> {
         let coordinator = self.coordinator().await?;
         let all: Vec<i32> = self.places.iter().map(|(_, index)| *index).collect();
-        let floor = |place: &Place| self.client.history.committed_until(place, i32::MAX);
+        let floor = |partition_key: &Place| self.client.history.committed_until(partition_key, i32::MAX);
         self.fetch(&coordinator, &all, floor).await.map(drop)
     }
 
@@ -200,25 +199,25 @@ impl Member {
         let topic = OffsetFetchRequestTopic { name: self.topic(), partition_indexes: indexes.to_vec() };
         let request =
             OffsetFetchRequest { group_id: GROUP.into(), topics: Some(vec![topic]), ..Default::default() };
-        let answer = coordinator.send_at(FETCH_VERSION, &request).await.ok()?;
-        if answer.error_code != 0 {
+        let response = coordinator.send_at(FETCH_VERSION, &request).await.ok()?;
+        if response.error_code != 0 {
             return None;
         }
         let mut offsets = BTreeMap::new();
-        for told in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
-            if told.error_code != 0 {
+        for result in response.topics.into_iter().flat_map(|topic| topic.partitions) {
+            if result.error_code != 0 {
                 return None;
             }
-            let (place, offset) = (self.place(told.partition_index), told.committed_offset.max(0));
-            let floor = floors.get(&told.partition_index).copied().unwrap_or(0);
-            self.client.history.check_committed(&place, offset, floor);
+            let (partition_key, offset) = (self.place(result.partition_index), result.committed_offset.max(0));
+            let floor = floors.get(&result.partition_index).copied().unwrap_or(0);
+            self.client.history.check_committed(&partition_key, offset, floor);
             count("committed offsets read", 1);
-            offsets.insert(told.partition_index, offset);
+            offsets.insert(result.partition_index, offset);
         }
         (offsets.len() == indexes.len()).then_some(offsets)
     }
 
-    /// `None` where the generation is over, or nobody knows whether the commit arrived.
+    /// Commits offsets. Returns `None` if the generation has ended or the outcome of the commit is unknown.
     async fn commit(&mut self, membership: &Membership, offsets: &BTreeMap<i32, i64>) -> Option<()> {
         let partition = |(index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
             partition_index: *index,
@@ -240,14 +239,14 @@ impl Member {
             topics: vec![topic],
             ..Default::default()
         };
-        let answer = membership.coordinator.send_at(COMMIT_VERSION, &request).await.ok()?;
+        let response = membership.coordinator.send_at(COMMIT_VERSION, &request).await.ok()?;
         let mut is_acknowledged = true;
-        for told in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
-            let code = ErrorCode::from(told.error_code);
+        for result in response.topics.into_iter().flat_map(|topic| topic.partitions) {
+            let code = ErrorCode::from(result.error_code);
             is_acknowledged &= code == ErrorCode::None;
-            if let Some(offset) = offsets.get(&told.partition_index).filter(|_| code == ErrorCode::None) {
-                let place = self.place(told.partition_index);
-                self.client.history.committed(&place, membership.generation, *offset);
+            if let Some(offset) = offsets.get(&result.partition_index).filter(|_| code == ErrorCode::None) {
+                let partition_key = self.place(result.partition_index);
+                self.client.history.committed(&partition_key, membership.generation, *offset);
                 count("offsets committed", 1);
             }
             if code == ErrorCode::UnknownMemberId {

@@ -1,8 +1,8 @@
-//! The simulation: whole clusters of brokers in one process, under a virtual clock, network and disk.
+//! The simulation: whole broker clusters in one process, with a virtual clock, network and disk.
 //!
-//! `milena-sim one` lives the life of one seed and prints what it came to; the same seed is the same life, event by event.
-//! `milena-sim many` does so for many seeds, each in a process of its own, because some of what a seed decides is
-//! decided once per process. An event is one poll of a task of a host or one segment delivered by the network.
+//! `milena-sim one` runs one seed and prints the result. The same seed produces the same run, event by event. `milena-sim many`
+//! runs many seeds, each in a separate process, because some random choices are made only once per process. An event is one poll
+//! of a host's task or one segment delivered by the network.
 
 use std::process::ExitCode;
 
@@ -31,14 +31,14 @@ mod storage;
 mod transactions;
 mod voters;
 
-/// A mistake that is built in, to see whether it is found.
+/// A bug that can be injected to verify that the simulation finds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Flaw {
     /// Records are acknowledged before they are replicated.
     Acks,
-    /// Followers keep what the leader's log does not have.
+    /// Followers keep records that the leader's log does not have.
     Truncation,
-    /// A vote is not on the disk when it is given.
+    /// A vote is granted without being written to disk.
     Vote,
 }
 
@@ -51,19 +51,19 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// The life of one seed.
+    /// Runs one seed.
     One {
         #[arg(long)]
         seed: u64,
         #[arg(long, value_enum)]
         flaw: Option<Flaw>,
-        /// What the brokers say goes to standard error.
+        /// Writes the brokers' logs to standard error.
         #[arg(long)]
         log: bool,
         #[command(flatten)]
         switches: features::Switches,
     },
-    /// The lives of many seeds.
+    /// Runs many seeds.
     Many(many::Many),
 }
 

@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own, several at a time; their counters in one table, and every seed that failed.
+//! Runs many seeds in parallel, each in a separate process. Prints their summed counters and every seed that failed.
 
 use std::collections::BTreeMap;
 use std::process::{Command, ExitCode, Stdio};
@@ -12,33 +12,33 @@ use crate::Flaw;
 use crate::features::Switches;
 use crate::pairs::Pairs;
 
-/// Which seeds, and for how long.
+/// Options that select the seeds and limit the run time.
 #[derive(Debug, Args)]
 pub(crate) struct Many {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// How many.
+    /// Number of seeds.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// Begin no further seed after this many seconds.
+    /// Start no further seed after this many seconds.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Go on after these seconds until the seeds have reached all of this.
+    /// Continue after `--seconds` until each of these counters has been incremented.
     #[arg(long, value_delimiter = ',', requires = "seconds")]
     until: Vec<String>,
-    /// Fail unless every pair of features has occurred in one run, and go on after `--seconds` until it has.
+    /// Fail unless every pair of features has occurred together in some run. Continue after `--seconds` until then.
     #[arg(long)]
     all_pairs: bool,
-    /// Begin no further seed after this many have failed.
+    /// Start no further seed after this many have failed.
     #[arg(long, default_value_t = 10)]
     failures: usize,
-    /// Processes at a time.
+    /// Number of parallel processes.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
     #[arg(long, value_enum)]
     flaw: Option<Flaw>,
-    /// End with success at the first seed that fails, and without one otherwise.
+    /// Succeed as soon as a seed fails, and fail if no seed does.
     #[arg(long)]
     find: bool,
     #[command(flatten)]
@@ -61,46 +61,46 @@ struct Sum {
 impl Many {
     pub(crate) fn run(&self) -> ExitCode {
         let began = Instant::now();
-        let sum = Mutex::new(Sum { next: self.from, ..Sum::default() });
+        let summary = Mutex::new(Sum { next: self.from, ..Sum::default() });
         std::thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
-                scope.spawn(|| while self.one(&sum, began) {});
+                scope.spawn(|| while self.one(&summary, began) {});
             }
         });
-        let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
-        self.report(&sum, began.elapsed());
-        if sum.failed.is_empty() == self.find || !self.has_pairs(&sum) {
+        let summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.report(&summary, began.elapsed());
+        if summary.failed.is_empty() == self.find || !self.has_pairs(&summary) {
             ExitCode::FAILURE
         } else {
             ExitCode::SUCCESS
         }
     }
 
-    fn has_pairs(&self, sum: &Sum) -> bool {
-        !self.all_pairs || sum.pairs.is_complete()
+    fn has_pairs(&self, summary: &Sum) -> bool {
+        !self.all_pairs || summary.pairs.is_complete()
     }
 
-    /// Whether there may be another.
-    fn one(&self, sum: &Mutex<Sum>, began: Instant) -> bool {
+    /// Runs the next seed. Returns false if no further seed may start.
+    fn one(&self, summary: &Mutex<Sum>, began: Instant) -> bool {
         let seed = {
-            let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
-            let is_late = self.seconds.is_some_and(|limit| began.elapsed() > Duration::from_secs(limit))
-                && self.until.iter().all(|name| sum.counts.contains_key(name))
-                && self.has_pairs(&sum);
+            let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_time_up = self.seconds.is_some_and(|limit| began.elapsed() > Duration::from_secs(limit))
+                && self.until.iter().all(|name| summary.counts.contains_key(name))
+                && self.has_pairs(&summary);
             let failures_max = if self.find { 1 } else { self.failures };
-            if is_late || sum.next >= self.from + self.seeds || sum.failed.len() >= failures_max {
+            if is_time_up || summary.next >= self.from + self.seeds || summary.failed.len() >= failures_max {
                 return false;
             }
-            sum.next += 1;
-            sum.next - 1
+            summary.next += 1;
+            summary.next - 1
         };
-        let told = self.live(seed);
-        sum.lock().unwrap_or_else(PoisonError::into_inner).add(seed, &told);
+        let report = self.live(seed);
+        summary.lock().unwrap_or_else(PoisonError::into_inner).add(seed, &report);
         true
     }
 
     fn live(&self, seed: u64) -> String {
-        let mut command = Command::new(std::env::current_exe().expect("this program has a name"));
+        let mut command = Command::new(std::env::current_exe().expect("the path of this executable is known"));
         command.args(["one", "--seed", &seed.to_string()]).stdin(Stdio::null()).stderr(Stdio::null());
         if let Some(value) = self.flaw.and_then(|flaw| flaw.to_possible_value()) {
             command.args(["--flaw", value.get_name()]);
@@ -108,42 +108,42 @@ impl Many {
         command.args(self.switches.arguments());
         match command.output() {
             Ok(output) => {
-                let mut told = String::from_utf8_lossy(&output.stdout).into_owned();
-                if !output.status.success() && !told.contains("\nviolation\t") {
-                    told += &format!("\nviolation\tthe process ended with {}\n", output.status);
+                let mut report = String::from_utf8_lossy(&output.stdout).into_owned();
+                if !output.status.success() && !report.contains("\nviolation\t") {
+                    report += &format!("\nviolation\tthe process ended with {}\n", output.status);
                 }
-                told
+                report
             }
             Err(error) => format!("violation\t{error}\n"),
         }
     }
 
-    fn report(&self, sum: &Sum, took: Duration) {
-        let Sum { lives, events, deliveries, virtual_ms, .. } = sum;
-        let (seconds, fewest) = (took.as_secs(), sum.events_min.unwrap_or(0));
+    fn report(&self, summary: &Sum, took: Duration) {
+        let Sum { lives, events, deliveries, virtual_ms, .. } = summary;
+        let (seconds, fewest) = (took.as_secs(), summary.events_min.unwrap_or(0));
         println!(
             "{lives} seeds from {}: {events} events ({deliveries} deliveries), at least {fewest} a seed, {} virtual seconds in {seconds} s",
             self.from,
             virtual_ms / 1000
         );
-        sum.counts.iter().for_each(|(name, times)| println!("{times:>12}  {name}"));
-        sum.pairs.report();
+        summary.counts.iter().for_each(|(name, times)| println!("{times:>12}  {name}"));
+        summary.pairs.report();
         let switches = self.switches.arguments().join(" ");
-        for (seed, what) in &sum.failed {
-            println!("seed {seed} failed: {what}");
+        for (seed, violation) in &summary.failed {
+            println!("seed {seed} failed: {violation}");
             if switches.is_empty() {
-                println!("    again: make sim SEED={seed}");
+                println!("    reproduce: make sim SEED={seed}");
             } else {
-                println!("    again: milena-sim one --seed {seed} --log {switches}");
+                println!("    reproduce: milena-sim one --seed {seed} --log {switches}");
             }
         }
     }
 }
 
 impl Sum {
-    fn add(&mut self, seed: u64, told: &str) {
+    fn add(&mut self, seed: u64, report: &str) {
         self.lives += 1;
-        for line in told.lines() {
+        for line in report.lines() {
             let fields: Vec<&str> = line.split('\t').collect();
             match fields[..] {
                 ["seed", _, "events", events, "deliveries", deliveries, "ms", ms, ..] => {
@@ -157,8 +157,8 @@ impl Sum {
                 ["count", name, times] => {
                     *self.counts.entry(name.to_owned()).or_default() += times.parse::<u64>().unwrap_or(0);
                 }
-                ["violation", what] if self.failed.last().is_none_or(|(last, _)| *last != seed) => {
-                    self.failed.push((seed, what.to_owned()));
+                ["violation", violation] if self.failed.last().is_none_or(|(last, _)| *last != seed) => {
+                    self.failed.push((seed, violation.to_owned()));
                 }
                 _ => {}
             }

@@ -16,7 +16,7 @@ use crate::blocking;
 use crate::disk::{DATA, Damage, FaultyDisk, Injector};
 use crate::shape::{Shape, name};
 
-/// How a process came to its end by itself.
+/// The result of a process that exited without being killed.
 type Ended = Arc<Mutex<Option<Result<(), String>>>>;
 
 /// The progress of damage to one of a node's logs.
@@ -24,9 +24,9 @@ type Ended = Arc<Mutex<Option<Result<(), String>>>>;
 pub(crate) enum LogDamage {
     #[default]
     None,
-    /// The log of this topic is damaged before the next start.
+    /// The log of this topic will be damaged before the next start.
     Planned { topic: String, seed: u64 },
-    /// No process has recovered its logs since.
+    /// The log is damaged, and no process has recovered its logs since then.
     Inflicted(Damage),
 }
 
@@ -39,15 +39,15 @@ pub(crate) struct Node {
     pub(crate) injector: Injector,
     pub(crate) damage: RefCell<LogDamage>,
     pub(crate) shape: Shape,
-    /// What a disk held that is not mounted, or that comes back as it was then.
+    /// The saved content of a volume that is unmounted, or that will be restored to this earlier state.
     pub(crate) kept: Option<(&'static str, Volume)>,
     stop: CancellationToken,
     ended: Ended,
-    /// It has a process.
+    /// True if a broker process is running.
     pub(crate) is_up: bool,
-    /// It was told to stop.
+    /// True if a clean shutdown was requested.
     pub(crate) is_leaving: bool,
-    /// Counts its processes.
+    /// The number of processes that have been started on this node.
     pub(crate) process: u64,
 }
 
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    /// Starts a process on the disk as it is.
+    /// Starts a broker process on the current content of the disk.
     pub(crate) fn start(&mut self) {
         self.process += 1;
         let keys = self.shape.keys(self.id, self.process);
@@ -103,28 +103,28 @@ impl Node {
         }
     }
 
-    /// Whether the node may lack records although the metadata lists its replicas as in sync.
+    /// Returns true if the node may lack records although the metadata lists its replicas as in sync.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.injector.is_in_doubt() || !matches!(*self.damage.borrow(), LogDamage::None)
     }
 
-    /// Asks the process to end in order.
+    /// Requests a clean shutdown.
     pub(crate) fn leave(&mut self) {
         self.is_leaving = true;
         self.stop.cancel();
     }
 
-    /// How the process ended, if it did so by itself.
+    /// Takes the result of the process, if it exited without being killed.
     pub(crate) fn ended(&self) -> Option<Result<(), String>> {
         self.ended.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// It ended by itself, and nobody has asked how yet.
+    /// Returns true if the process has exited and its result has not been taken yet.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Ends the process; the machine stays, with all that was written.
+    /// Kills the process. The machine keeps running, so all written data survives.
     pub(crate) async fn kill(&mut self) {
         self.detach_disk(Survival::All);
         milena_sim_runtime::kill(self.host).await;
@@ -138,12 +138,12 @@ impl Node {
         blocking::finish(self.host);
     }
 
-    /// Takes the power; of what was not synced, `survival` is left.
+    /// Simulates a power loss. `survival` decides which unsynced data remains.
     pub(crate) async fn power_off(&mut self, survival: Survival) {
         self.detach_disk(survival);
         milena_sim_runtime::power_off(self.host).await;
-        // A voter cannot tell a snapshot of an earlier boot from a loss of power: docs/identity.md.
-        self.kept = self.kept.take().map(|(at, kept)| (at, if at == DATA { kept.copied() } else { kept }));
+        // A voter cannot distinguish a snapshot of an earlier boot from a power loss. See docs/identity.md.
+        self.kept = self.kept.take().map(|(at, saved)| (at, if at == DATA { saved.copied() } else { saved }));
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -155,11 +155,11 @@ impl Node {
     }
 }
 
-/// A future that never leaves its thread, as nothing here does.
+/// Makes a future `Send`. This is sound because the simulation runs on a single thread.
 pub(crate) struct OneThread(pub(crate) Pin<Box<dyn Future<Output = ()>>>);
 
-#[expect(unsafe_code, reason = "a world has one thread")]
-// SAFETY: the runtime of a world has no other thread to send it to.
+#[expect(unsafe_code, reason = "the simulation is single-threaded")]
+// SAFETY: the simulation's runtime has no other thread that the future could be sent to.
 unsafe impl Send for OneThread {}
 
 impl Future for OneThread {

@@ -1,4 +1,4 @@
-//! One seed, in a thread that has nothing but virtual time and the randomness of the seed.
+//! Runs one seed in a thread that uses only virtual time and the seed's randomness.
 
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
@@ -11,19 +11,19 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::features::{self, Switches};
 use crate::{Flaw, blocking, clock, counters, scenario};
 
-/// Stack of the thread, in bytes: everything is polled in it.
+/// Stack size of the thread in bytes. It is large because all futures are polled on this thread.
 const STACK_BYTES: usize = 64 << 20;
 
-/// Seconds of work that one life may take, a hundred times what it does.
+/// Time limit for one run in seconds, about a hundred times the usual duration.
 const WORK_SECONDS_MAX: u32 = 60;
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Lives the life of `seed` and prints it. The exit code says whether all was well.
+/// Simulates `seed` and prints the result. The exit code shows whether the run passed.
 pub(crate) fn run(seed: u64, flaw: Option<Flaw>, log: bool, switches: Switches) -> ExitCode {
-    let life =
+    let thread =
         std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || live(seed, flaw, log, &switches));
-    match life.map(std::thread::JoinHandle::join) {
+    match thread.map(std::thread::JoinHandle::join) {
         Ok(Ok(true)) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
@@ -37,7 +37,7 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
         milena_broker::inspect::skip_truncation();
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.expect("a runtime is built of memory alone");
+    let runtime = runtime.expect("building a runtime without I/O cannot fail");
     let history = runtime.block_on(async {
         clock::begin();
         milena_sim_runtime::begin(seed);
@@ -57,15 +57,16 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
         println!("count\t{name}\t{times}");
     }
     violations.iter().for_each(|violation| println!("violation\t{violation}"));
-    // What is left of the world need not be taken down.
+    // Exit without tearing down the simulation.
     std::process::exit(i32::from(!violations.is_empty()));
 }
 
-/// Counts what the brokers say, and notes every panic. Shown or not, all is written, so that one seed is one life.
+/// Counts the brokers' log messages and records every panic. Messages are always formatted, even if they are not shown, so that a
+/// seed behaves the same with and without `--log`.
 fn listen(log: bool) {
     let writer = if log { BoxMakeWriter::new(std::io::stderr) } else { BoxMakeWriter::new(std::io::sink) };
-    let shown = tracing_subscriber::fmt::layer().with_writer(writer).with_target(false).with_ansi(false);
-    tracing_subscriber::registry().with(LevelFilter::INFO).with(counters::Listener).with(shown).init();
+    let fmt_layer = tracing_subscriber::fmt::layer().with_writer(writer).with_target(false).with_ansi(false);
+    tracing_subscriber::registry().with(LevelFilter::INFO).with(counters::Listener).with(fmt_layer).init();
     std::panic::set_hook(Box::new(|panic| {
         PANICS.lock().unwrap_or_else(PoisonError::into_inner).push(format!("panic: {panic}"));
         eprintln!("{panic}");

@@ -9,7 +9,7 @@ use crate::features::Feature;
 /// How many of the rarest pairs a report shows.
 const RAREST: usize = 5;
 
-/// Runs by pair. A feature paired with itself counts the runs in which it occurred.
+/// The number of runs for each pair. A feature paired with itself counts the runs in which it occurred.
 #[derive(Debug, Default)]
 pub(crate) struct Pairs(BTreeMap<(Feature, Feature), u64>);
 

@@ -1,10 +1,11 @@
-//! The life of one cluster: it forms, is written to, suffers, heals, and is looked at.
+//! The scenario of one run: a cluster forms, clients write to it, faults are injected, the cluster recovers, and the result is
+//! verified.
 //!
-//! Everything in it follows from the seed. Faults begin at random and end after a while; several may be at work at a
-//! time. The fault model is the broker's: what was acknowledged from the page cache of all in-sync replicas survives as
-//! long as no more than `min.insync.replicas` - 1 of them lose unsynced data between two moments in which all replicas
-//! are in sync, so that a node loses its power, or its disk fails, only in such a moment. Processes may be killed at any
-//! time.
+//! The seed determines everything. Faults start at random times and end after a while, and several can be active at once.
+//!
+//! The fault model is the broker's. A record that was acknowledged from the page cache of all in-sync replicas survives if at
+//! most `min.insync.replicas` - 1 of them lose unsynced data before all replicas are in sync again. Power losses and disk
+//! failures are therefore injected only while all replicas are in sync. Processes may be killed at any time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -35,27 +36,26 @@ use crate::voters::Registrar;
 use crate::{Flaw, consumers, share_consumers};
 
 const TOPIC: &str = "kept";
-/// For transactions.
+/// The topic for transactions.
 const LEDGER: &str = "ledger";
 const PARTITIONS: i32 = 3;
-/// How long a cluster may take to form, to be whole again once everything is healed, and to take in what clients still
-/// hold.
+/// Time limits for the cluster to form, to recover after all faults have ended, and to accept the clients' remaining records.
 const FORMING_MAX: Duration = Duration::from_secs(60);
 const HEALING_MAX: Duration = Duration::from_secs(180);
 const ENDING_MAX: Duration = Duration::from_secs(90);
-/// What the shapes of clusters are drawn from, apart from all else that their seeds decide.
+/// Salt for the random stream that selects the cluster shape, so that it is independent of the seed's other decisions.
 const SHAPES: u64 = 0x5a9e;
-/// The same for the features, and for the disk faults of each node.
+/// Salts for the random streams of the features and of each node's disk faults.
 const FEATURES: u64 = 0xfea7;
 const DISKS: u64 = 0xd15c;
-/// How long faults begin.
+/// Minimum and maximum length of the phase in which faults start.
 const FAULTS_MS: (u64, u64) = (12_000, 25_000);
-/// The same with the storage workload, which costs more per second.
+/// Like `FAULTS_MS`, but shorter, because the storage workload costs more per second.
 const STORAGE_FAULTS_MS: (u64, u64) = (6_000, 16_000);
 
 pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 
-/// Runs the life that `seed` describes and yields what it told.
+/// Runs the scenario of `seed` and returns its history.
 pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
     let mut random = Random::new(seed);
     let history = History::default();
@@ -77,16 +77,16 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
         )
     };
     let nodes: Vec<Node> = (1..=nodes).map(|id| Node::new(id, shape.clone(), injector(id))).collect();
-    let places_of =
+    let partitions_of =
         |topic: &str| (0..PARTITIONS).map(|index| (topic.to_owned(), index)).collect::<Vec<Place>>();
-    let places = places_of(TOPIC);
-    let written = if shape.has_transactions { places_of(LEDGER) } else { Vec::new() };
+    let partitions = partitions_of(TOPIC);
+    let txn_partitions = if shape.has_transactions { partitions_of(LEDGER) } else { Vec::new() };
     let nodes: Nodes = Rc::new(RefCell::new(nodes));
     let mut checks = Checks::new(workload.model.clone());
-    let (seen, told, where_to) = (nodes.clone(), history.clone(), (places.clone(), written.clone()));
+    let (checked_nodes, check_history, checked_partitions) = (nodes.clone(), history.clone(), (partitions.clone(), txn_partitions.clone()));
     milena_sim_runtime::on_step(move || {
-        if let Ok(nodes) = seen.try_borrow() {
-            checks.step(&nodes, &told, (&where_to.0, &where_to.1));
+        if let Ok(nodes) = checked_nodes.try_borrow() {
+            checks.step(&nodes, &check_history, (&checked_partitions.0, &checked_partitions.1));
         }
     });
     nodes.borrow_mut().iter_mut().for_each(Node::start);
@@ -102,11 +102,11 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
         return history;
     }
     let administrator = Client { stop: CancellationToken::new(), ..client.clone() };
-    // The storage workload takes the place of the second producer of each partition.
+    // The storage workload replaces the second producer of each partition.
     let lanes = if workload.topics.is_empty() { 2 } else { 1 };
-    let mut running = begin_clients(&client, &administrator, &places, &shape, lanes);
+    let mut running = begin_clients(&client, &administrator, &partitions, &shape, lanes);
     let ledger = Ledger::default();
-    running.extend(begin_writers(&client, &ledger, &written));
+    running.extend(begin_writers(&client, &ledger, &txn_partitions));
     running.extend(workload.start(&client, &administrator, shape.nodes));
     let (shortest, longest) = if workload.topics.is_empty() { FAULTS_MS } else { STORAGE_FAULTS_MS };
     let length = random.between(shortest, longest);
@@ -116,8 +116,8 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     administrator.stop.cancel();
     faults.heal().await;
     if end(&nodes, &client, running, &mut faults).await {
-        checks::at_end(&nodes.borrow(), &history, &places);
-        transactions::at_end(&nodes.borrow(), &history, &written, &ledger);
+        checks::at_end(&nodes.borrow(), &history, &partitions);
+        transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
         verify_storage(&nodes, &client, workload, &mut faults).await;
     }
     count("records acknowledged", history.acknowledgements());
@@ -125,7 +125,8 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     history
 }
 
-/// Selects the features and the storage topics. The search for a built-in mistake is faster without those topics.
+/// Selects the features and the storage topics. A run with an injected bug has no storage topics, so that it finds the bug
+/// faster.
 fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &History) -> Workload {
     let mut random = Random::new(seed ^ FEATURES);
     let (features, topics) = if flaw.is_some() {
@@ -162,7 +163,7 @@ async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faul
     }
 }
 
-/// Has the topics created that everything is about.
+/// Creates the main topics. Returns `None` if the cluster does not form in time.
 async fn form(client: &Client, has_share_group: bool) -> Option<()> {
     let (host, bootstrap) = (milena_sim_runtime::add_host("founder"), client.bootstrap.clone());
     let created = task::spawn_on(host, async move {
@@ -198,41 +199,41 @@ async fn form(client: &Client, has_share_group: bool) -> Option<()> {
 fn begin_clients(
     client: &Client,
     administrator: &Client,
-    places: &[Place],
+    partitions: &[Place],
     shape: &Shape,
     lanes_per_partition: u32,
 ) -> Vec<JoinHandle<()>> {
     let mut running = Vec::new();
     for producer in 0..lanes_per_partition {
         let host = milena_sim_runtime::add_host(&format!("producer-{producer}"));
-        for (place, at) in places.iter().zip(0..) {
-            let lane = Lane::new(client.clone(), producer * 100 + at, place.clone());
+        for (partition, at) in partitions.iter().zip(0..) {
+            let lane = Lane::new(client.clone(), producer * 100 + at, partition.clone());
             running.push(task::spawn_on(host, lane.run()));
         }
     }
     let host = milena_sim_runtime::add_host("consumer");
-    running.push(task::spawn_on(host, clients::consume(client.clone(), places.to_vec())));
+    running.push(task::spawn_on(host, clients::consume(client.clone(), partitions.to_vec())));
     if shape.has_group {
         for number in 0..group::MEMBERS {
             let host = milena_sim_runtime::add_host(&format!("member-{number}"));
-            let member = Member::new(client.clone(), number, places.to_vec());
+            let member = Member::new(client.clone(), number, partitions.to_vec());
             running.push(task::spawn_on(host, member.run()));
         }
     }
     if shape.has_modern_groups {
         let (owners, finished) = (consumers::Owners::default(), share_consumers::Finished::default());
         for number in 0..consumers::MEMBERS {
-            let member = consumers::member(client.clone(), owners.clone(), number, places.to_vec());
+            let member = consumers::member(client.clone(), owners.clone(), number, partitions.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("consumer-{number}")), member));
         }
         for number in 0..share_consumers::MEMBERS {
-            let member = share_consumers::member(client.clone(), finished.clone(), number, places.to_vec());
+            let member = share_consumers::member(client.clone(), finished.clone(), number, partitions.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("sharer-{number}")), member));
         }
     }
     let host = milena_sim_runtime::add_host("administrator");
     let administrate =
-        clients::administrate(administrator.clone(), client.stop.clone(), shape.nodes, places.to_vec());
+        clients::administrate(administrator.clone(), client.stop.clone(), shape.nodes, partitions.to_vec());
     running.push(task::spawn_on(host, administrate));
     if shape.is_changing {
         let host = milena_sim_runtime::add_host("registrar");
@@ -242,27 +243,27 @@ fn begin_clients(
     running
 }
 
-/// Writers with transactions, and a reader of what they commit, if there is a place for it.
-fn begin_writers(client: &Client, ledger: &Ledger, written: &[Place]) -> Vec<JoinHandle<()>> {
-    if written.is_empty() {
+/// Starts the transactional writers and a reader of their committed records. Does nothing if there are no partitions for them.
+fn begin_writers(client: &Client, ledger: &Ledger, txn_partitions: &[Place]) -> Vec<JoinHandle<()>> {
+    if txn_partitions.is_empty() {
         return Vec::new();
     }
     let writer = |id| {
         let host = milena_sim_runtime::add_host(&format!("writer-{id}"));
-        let writer = Writer::new(client.clone(), ledger.clone(), id, written.to_vec());
+        let writer = Writer::new(client.clone(), ledger.clone(), id, txn_partitions.to_vec());
         task::spawn_on(host, OneThread(Box::pin(writer.run())))
     };
     let mut running: Vec<_> = (0..transactions::IDS).map(writer).collect();
     let host = milena_sim_runtime::add_host("committed");
-    running.push(task::spawn_on(host, transactions::read(client.clone(), ledger.clone(), written.to_vec())));
+    running.push(task::spawn_on(host, transactions::read(client.clone(), ledger.clone(), txn_partitions.to_vec())));
     running
 }
 
-/// Waits until everything is whole, lets the clients end, and waits until replicas are at rest. False if one of these does not
-/// come.
+/// Waits until the cluster has recovered, stops the clients, and waits until all replicas have caught up. Returns false if a step
+/// times out.
 async fn end(nodes: &Nodes, client: &Client, running: Vec<JoinHandle<()>>, faults: &mut Faults) -> bool {
     let history = &client.history;
-    // Who is about to end is started again before nobody looks after it: it may be the only voter.
+    // Wait for a stopping node to exit, so that it is restarted while restarts are still handled. It may be the only voter.
     let is_settled =
         || checks::is_whole(&nodes.borrow()) && nodes.borrow().iter().all(|node| !node.is_leaving);
     if !eventually(HEALING_MAX, faults, is_settled).await {
@@ -270,22 +271,22 @@ async fn end(nodes: &Nodes, client: &Client, running: Vec<JoinHandle<()>>, fault
         return false;
     }
     client.stop.cancel();
-    // A process may end only now of what was done to its disk.
+    // A process may still exit at this point because of an earlier disk fault.
     if !eventually(ENDING_MAX, faults, || running.iter().all(JoinHandle::is_finished)).await {
-        history.violated("records of clients are refused although nothing is broken".to_owned());
+        history.violated("client records are rejected although all faults have ended".to_owned());
         return false;
     }
-    let is_still = || checks::is_whole(&nodes.borrow()) && checks::is_level(&nodes.borrow());
-    if !eventually(ENDING_MAX, faults, is_still).await {
-        history.violated(format!("replicas do not come to rest: {}", checks::ailments(&nodes.borrow())));
+    let is_caught_up = || checks::is_whole(&nodes.borrow()) && checks::is_level(&nodes.borrow());
+    if !eventually(ENDING_MAX, faults, is_caught_up).await {
+        history.violated(format!("replicas do not catch up: {}", checks::ailments(&nodes.borrow())));
         return false;
     }
     true
 }
 
-/// Whether the condition came true in time. Processes that end by themselves are started again.
-async fn eventually(patience: Duration, faults: &mut Faults, condition: impl Fn() -> bool) -> bool {
-    let until = tokio::time::Instant::now() + patience;
+/// Returns true if the condition became true in time. Restarts processes that exit in the meantime.
+async fn eventually(time_limit: Duration, faults: &mut Faults, condition: impl Fn() -> bool) -> bool {
+    let until = tokio::time::Instant::now() + time_limit;
     while !condition() {
         if tokio::time::Instant::now() > until {
             return false;

@@ -1,10 +1,10 @@
-//! What a cluster is, as its seed says: how many nodes, who votes and how that is known, and so the configuration of each.
+//! The cluster layout that a seed selects: the number of nodes, the voters, the quorum type, and each node's configuration.
 //!
-//! | metadata quorum | lives |
+//! | metadata quorum | share of runs |
 //! |---|---|
-//! | the voters that the first of its log names, for ever | most |
-//! | the same, and others are added and removed; in some of these lives controllers ask for it themselves, or are reached otherwise after a restart | some |
-//! | those that every configuration names, until `kraft.version` is raised, and from then on as above | few |
+//! | the initial voters in the metadata log never change | most |
+//! | voters are added and removed; in some runs controllers join automatically or change their endpoints on restart | some |
+//! | static voters until `kraft.version` is upgraded, then as above | few |
 
 use milena_protocol::NodeId;
 use milena_sim_runtime::Random;
@@ -15,7 +15,7 @@ use crate::features::{Feature, Features};
 
 /// The id of every cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
-/// Short times for consumer groups and share groups.
+/// Short timeouts for consumer groups and share groups.
 const MODERN_GROUPS: [(&str, &str); 14] = [
     ("group.consumer.session.timeout.ms", "3000"),
     ("group.consumer.min.session.timeout.ms", "3000"),
@@ -32,37 +32,37 @@ const MODERN_GROUPS: [(&str, &str); 14] = [
     ("share.coordinator.state.topic.prune.interval.ms", "5000"),
     ("share.coordinator.snapshot.update.records.per.snapshot", "7"),
 ];
-/// Where clients find brokers, controllers find each other, and these do so too after some restarts.
+/// Ports of the client listener, the controller listener, and a second controller listener that exists after some restarts.
 const CLIENTS: u16 = 9092;
 const CONTROLLERS: u16 = 9093;
 const SECOND: u16 = 9094;
 
-/// A cluster.
+/// The layout and options of a simulated cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Shape {
     pub(crate) nodes: usize,
-    /// The first of them vote at first.
+    /// Nodes 1 to `voters` are the initial voters.
     pub(crate) voters: usize,
-    /// The first of them may vote.
+    /// Nodes 1 to `controllers` have the controller role and can become voters.
     pub(crate) controllers: usize,
-    /// The configuration names the voters, until something else is decided.
+    /// The voters are configured statically, until `kraft.version` is upgraded.
     pub(crate) is_static: bool,
     /// Voters are added and removed.
     pub(crate) is_changing: bool,
-    /// A controller that does not vote asks for it.
+    /// A controller that is not a voter joins the quorum automatically.
     pub(crate) is_joining: bool,
     /// Members of a group commit offsets.
     pub(crate) has_group: bool,
-    /// A consumer group and a share group read too.
+    /// A consumer group and a share group also read the records.
     pub(crate) has_modern_groups: bool,
     /// Writers have transactional ids.
     pub(crate) has_transactions: bool,
-    /// Metadata snapshots are frequent, and what they cover is soon gone: who was away for a while fetches one.
+    /// Metadata snapshots are frequent and the log is trimmed soon afterwards, so a node that was down must fetch a snapshot.
     pub(crate) is_forgetful: bool,
-    /// A controller listens in two places after every other start.
+    /// A controller has a second listener after every other start.
     pub(crate) is_restless: bool,
     pub(crate) forgets_votes: bool,
-    /// Every node has a second disk, for partitions alone.
+    /// Every node has a second disk, which holds only partitions.
     pub(crate) has_second_disk: bool,
     /// Intervals of background work on logs, as configuration keys with milliseconds.
     intervals: [(&'static str, u64); 4],
@@ -72,13 +72,13 @@ pub(crate) fn name(id: usize) -> String {
     format!("node-{id}")
 }
 
-/// Where the controller of a node is reached.
+/// Returns the address of a node's controller listener.
 pub(crate) fn controller(id: NodeId) -> String {
     at(usize::try_from(id.0).unwrap_or(0), CONTROLLERS)
 }
 
 impl Shape {
-    /// A cluster of `nodes`; the rest by `random`.
+    /// Creates a cluster of `nodes` nodes. `random` selects the other options.
     pub(crate) fn new(
         nodes: usize,
         voters: usize,
@@ -103,7 +103,7 @@ impl Shape {
             has_modern_groups: false,
             intervals: intervals(&mut random.clone()),
         };
-        // A vote that is forgotten shows soonest where the voters stay who they are, and lives are short.
+        // A lost vote is detected fastest with fixed voters and short runs.
         if forgets_votes {
             return Self { has_group: false, has_transactions: false, ..fixed };
         }
@@ -122,12 +122,12 @@ impl Shape {
         Self { has_modern_groups: flaw.is_none() && random.one_in(3), ..shape }
     }
 
-    /// Where clients begin.
+    /// Returns the bootstrap addresses for clients.
     pub(crate) fn bootstrap(&self) -> Vec<String> {
         (1..=self.nodes).map(|id| at(id, CLIENTS)).collect()
     }
 
-    /// The configuration of the how manieth process of a node.
+    /// Returns the configuration of node `id` for its start number `process`.
     pub(crate) fn keys(&self, id: usize, process: u64) -> Vec<String> {
         let replicas = self.nodes.min(3).to_string();
         let mut keys = vec![
@@ -165,7 +165,7 @@ impl Shape {
         keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
         keys.extend(self.intervals.map(|(key, ms)| (key, ms.to_string())));
         if self.is_restless || self.is_static {
-            // Voters tell where they are after three of these.
+            // Voters report their endpoints after three fetch timeouts.
             keys.push(("controller.quorum.fetch.timeout.ms", "500".to_owned()));
         }
         if self.is_forgetful {
@@ -176,7 +176,7 @@ impl Shape {
         keys.iter().map(|(key, value)| format!("{key}={value}")).collect()
     }
 
-    /// Who votes, and where they are.
+    /// Returns the config keys that define the voters and their addresses.
     fn quorum(&self, id: usize) -> Vec<(&'static str, String)> {
         let voter = |id: usize| format!("{id}@{}", at(id, CONTROLLERS));
         let voters = (1..=self.voters).map(voter).collect::<Vec<_>>().join(",");
@@ -194,7 +194,7 @@ impl Shape {
         keys
     }
 
-    /// What the node is, and where it listens.
+    /// Returns the config keys for the node's roles and listeners.
     fn role(&self, id: usize, process: u64) -> Vec<(&'static str, String)> {
         let (mut roles, mut names) = ("broker", "CONTROLLER");
         let mut listeners = vec![format!("PLAINTEXT://{}", at(id, CLIENTS))];

@@ -1,8 +1,9 @@
 //! Members of a share group (KIP-932) that accept, release, reject and drop records.
 //!
-//! - A finished record stays finished. A leader that is cut off may hand it out again, but cannot store an acknowledgement of it.
-//! - No record is skipped: once the faults have ended the lag falls to zero, and every record below the start was accepted or
-//!   rejected, or was delivered so often that it may have used up its deliveries.
+//! - A finished record stays finished. A leader that is isolated by a network partition may deliver it again, but cannot store an
+//!   acknowledgement for it.
+//! - No record is skipped. After the faults have ended, the lag falls to zero. Every record below the start offset was accepted,
+//!   was rejected, or may have reached the delivery limit.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,10 +21,11 @@ use crate::history::Place;
 
 const GROUP: &str = "shared";
 pub(crate) const MEMBERS: u64 = 4;
-/// Of the ten deliveries of a record, the later ones may have been lost on their way.
+/// A record that was seen with this delivery count may have reached the limit of ten, because later deliveries can be lost in the
+/// network.
 const DELIVERIES_SEEN_MIN: i16 = 5;
 
-/// The records that may be finished, each with the moment from which it certainly is.
+/// The records that may be finished. Each maps to the time from which it is certainly finished, if known.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Finished(Arc<Mutex<Moments>>);
 type Moments = BTreeMap<(PartitionIndex, i64), Option<Instant>>;
@@ -34,7 +36,8 @@ impl Finished {
     }
 }
 
-/// Lets the group begin with the first record. To be called before the topic is created, so that every leader obeys it.
+/// Configures the group to start at the earliest offset. Call it before the topic is created, so that every leader uses the
+/// setting.
 pub(crate) async fn configure(admin: &Admin) {
     let change = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
     let changes = [(ConfigResource { kind: ConfigKind::Group, name: GROUP.to_owned() }, [change].into())];
@@ -47,21 +50,21 @@ pub(crate) async fn configure(admin: &Admin) {
     }
 }
 
-/// One member, until every record is finished after the faults.
-pub(crate) async fn member(client: Client, finished: Finished, number: u64, places: Vec<Place>) {
+/// Runs one member until the faults have ended and every record is finished.
+pub(crate) async fn member(client: Client, finished: Finished, number: u64, partitions: Vec<Place>) {
     let (admin, mut random) =
         (Arc::new(client.admin("sharer")), Random::new(client.seed ^ 0x932 ^ number << 40));
-    let mut member = ShareConsumer::new(admin.clone(), GROUP, Uuid::from_u64_pair(1, number), &places[0].0);
-    while !(client.stop.is_cancelled() && is_drained(&client, &admin, &finished, places.len()).await) {
-        let asked_at = Instant::now();
+    let mut member = ShareConsumer::new(admin.clone(), GROUP, Uuid::from_u64_pair(1, number), &partitions[0].0);
+    while !(client.stop.is_cancelled() && is_drained(&client, &admin, &finished, partitions.len()).await) {
+        let polled_at = Instant::now();
         let polled = member.poll(i32::try_from(random.between(1, 300)).unwrap_or(1)).await;
         for acquired in polled
             .map_err(|error| client.history.violated(format!("a poll fails: {error}")))
             .unwrap_or_default()
         {
-            let verdicts = judge(&acquired, &finished, &mut random);
-            if member.acknowledge(&acquired, &verdicts).await.is_ok() {
-                confirm(&client, &finished, (&acquired, &verdicts), asked_at);
+            let ack_types = judge(&acquired, &finished, &mut random);
+            if member.acknowledge(&acquired, &ack_types).await.is_ok() {
+                confirm(&client, &finished, (&acquired, &ack_types), polled_at);
             }
         }
         sleep(Duration::from_millis(random.between(1, if client.stop.is_cancelled() { 20 } else { 600 })))
@@ -69,11 +72,11 @@ pub(crate) async fn member(client: Client, finished: Finished, number: u64, plac
     }
 }
 
-/// No verdicts leave the records to their locks.
+/// Selects an acknowledgement type for each record. An empty result lets the acquisition locks expire.
 fn judge(acquired: &Acquired, finished: &Finished, random: &mut Random) -> Vec<AcknowledgeType> {
     let is_dropped = random.one_in(15);
-    let verdicts = acquired.records.iter().filter_map(|it| {
-        let verdict = (!is_dropped).then(|| match random.below(12) {
+    let ack_types = acquired.records.iter().filter_map(|it| {
+        let ack_type = (!is_dropped).then(|| match random.below(12) {
             0 => AcknowledgeType::Release,
             1 => AcknowledgeType::Reject,
             _ => AcknowledgeType::Accept,
@@ -81,28 +84,28 @@ fn judge(acquired: &Acquired, finished: &Finished, random: &mut Random) -> Vec<A
         if it.delivery_count > Some(1) {
             count("shared records delivered again", 1);
         }
-        if verdict.is_some_and(|it| it != AcknowledgeType::Release)
+        if ack_type.is_some_and(|it| it != AcknowledgeType::Release)
             || it.delivery_count >= Some(DELIVERIES_SEEN_MIN)
         {
             finished.lock().entry((it.partition, it.record.offset.0)).or_default();
         }
-        verdict
+        ack_type
     });
-    verdicts.collect()
+    ack_types.collect()
 }
 
 fn confirm(
     client: &Client,
     finished: &Finished,
-    (acquired, verdicts): (&Acquired, &[AcknowledgeType]),
-    asked_at: Instant,
+    (acquired, ack_types): (&Acquired, &[AcknowledgeType]),
+    polled_at: Instant,
 ) {
     for (it, _) in
-        acquired.records.iter().zip(verdicts).filter(|(_, verdict)| **verdict != AcknowledgeType::Release)
+        acquired.records.iter().zip(ack_types).filter(|(_, ack_type)| **ack_type != AcknowledgeType::Release)
     {
         let record = (it.partition, it.record.offset.0);
         count("shared records finished", 1);
-        if *finished.lock().entry(record).or_default().get_or_insert_with(Instant::now) < asked_at {
+        if *finished.lock().entry(record).or_default().get_or_insert_with(Instant::now) < polled_at {
             client.history.violated(format!("the finished record {record:?} was delivered again"));
         }
     }

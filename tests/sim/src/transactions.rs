@@ -1,5 +1,5 @@
-//! Transactions of the simulation: writers with transactional ids that abandon some and live on as zombies, a reader of what
-//! is committed, and what must hold of them.
+//! The transactional workload of the simulation: writers that sometimes abandon a transaction or continue as zombies, a
+//! `read_committed` reader, and the invariants of transactions.
 
 mod invariants;
 mod ledger;
@@ -11,7 +11,7 @@ pub(crate) use ledger::Ledger;
 pub(crate) use reader::read;
 pub(crate) use writer::Writer;
 
-/// Transactional ids; each has a writer.
+/// Number of transactional ids. Each has one writer.
 pub(crate) const IDS: u32 = 2;
-/// What the first of them writes is of this lane.
+/// The lane of the values that the first writer produces.
 const FIRST_LANE: u32 = 10_000;

@@ -1,8 +1,8 @@
-//! The administrator of the metadata quorum: adds and removes voters, and raises `kraft.version` where the configuration
-//! names them (KIP-853).
+//! The administrator of the metadata quorum. It adds and removes voters, and first raises `kraft.version` if the voters are
+//! static (KIP-853).
 //!
-//! It asks the leader itself, so that no broker repeats what it asked for. What it is told must hold at the end. Where it was
-//! not told how a change ended, nothing is known of that voter any more: the request may still arrive.
+//! It sends its requests directly to the leader, so that no broker retries them. Every confirmed change must still hold at the
+//! end. If a change gets no response, that voter is excluded from the check, because the request may still arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,13 +25,13 @@ const PAUSE_MS: (u64, u64) = (50, 1_200);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const CHANGE_TIMEOUT_MS: i32 = 3_000;
 
-/// Changes voters, and what it knows of them.
+/// Changes the voters and tracks their expected state.
 pub(crate) struct Registrar {
     client: Client,
     admin: Admin,
     shape: Shape,
     random: Random,
-    /// Whether a node votes, as was confirmed.
+    /// For each node, whether it is a voter, as confirmed by the leader.
     votes: BTreeMap<NodeId, bool>,
     unclear: BTreeSet<NodeId>,
 }
@@ -42,7 +42,7 @@ impl Registrar {
         Self { client, admin, shape, random, votes: BTreeMap::new(), unclear: BTreeSet::new() }
     }
 
-    /// Changes voters until it is told to stop, and compares once the cluster is `healed`.
+    /// Changes voters until the client is stopped. Verifies the voter set once the cluster is `healed`.
     pub(crate) async fn run(mut self, healed: CancellationToken) {
         let mut is_static = self.shape.is_static;
         while !self.client.stop.is_cancelled() {
@@ -57,14 +57,14 @@ impl Registrar {
         self.compare().await;
     }
 
-    /// Lets the log name the voters from now on.
+    /// Raises `kraft.version` to 1, so that the log stores the voter set.
     async fn raise(&mut self) -> Option<()> {
         let update =
             FeatureUpdateKey { feature: "kraft.version".into(), max_version_level: 1, ..Default::default() };
         let request =
             UpdateFeaturesRequest { timeout_ms: 3_000, feature_updates: vec![update], ..Default::default() };
-        let answer = self.admin.connection().await.ok()?.send(&request).await.ok()?;
-        let is_done = answer.error_code == 0 && answer.results.iter().all(|result| result.error_code == 0);
+        let response = self.admin.connection().await.ok()?.send(&request).await.ok()?;
+        let is_done = response.error_code == 0 && response.results.iter().all(|result| result.error_code == 0);
         is_done.then(|| count("kraft versions raised", 1))
     }
 
@@ -72,14 +72,14 @@ impl Registrar {
         let Some(leader) = quorum.leader.map(controller) else { return };
         let id = self.random.between(1, self.shape.controllers as u64);
         let id = NodeId(i32::try_from(id).unwrap_or(1));
-        let is_wanted = |replica: &&QuorumReplica| replica.id == id;
-        if let Some(voter) = quorum.voters.iter().find(is_wanted) {
-            // Few voters are soon more again.
+        let is_chosen = |replica: &&QuorumReplica| replica.id == id;
+        if let Some(voter) = quorum.voters.iter().find(is_chosen) {
+            // Remove voters less often when few are left, so that the quorum soon grows again.
             if quorum.voters.len() > 2 || self.random.one_in(3) {
                 let done = self.remove(&leader, voter).await;
                 self.learn(id, false, done);
             }
-        } else if let Some(observer) = quorum.observers.iter().find(is_wanted) {
+        } else if let Some(observer) = quorum.observers.iter().find(is_chosen) {
             let done = self.add(&leader, observer).await;
             self.learn(id, true, done);
         }
@@ -97,8 +97,8 @@ impl Registrar {
             listeners: vec![at],
             ack_when_committed: true,
         };
-        let answer = self.client.dial(leader).await?.send(&request).await.ok()?;
-        Some(ErrorCode::from(answer.error_code))
+        let response = self.client.dial(leader).await?.send(&request).await.ok()?;
+        Some(ErrorCode::from(response.error_code))
     }
 
     async fn remove(&self, leader: &str, voter: &QuorumReplica) -> Option<ErrorCode> {
@@ -107,27 +107,27 @@ impl Registrar {
             voter_id: voter.id.0,
             voter_directory_id: voter.directory,
         };
-        let answer = self.client.dial(leader).await?.send(&request).await.ok()?;
-        Some(ErrorCode::from(answer.error_code))
+        let response = self.client.dial(leader).await?.send(&request).await.ok()?;
+        Some(ErrorCode::from(response.error_code))
     }
 
-    /// What follows from the answer of the leader, or from none.
-    fn learn(&mut self, id: NodeId, votes: bool, answer: Option<ErrorCode>) {
+    /// Updates the expected state of a voter from the leader's response, or from a missing response.
+    fn learn(&mut self, id: NodeId, votes: bool, response: Option<ErrorCode>) {
         use ErrorCode::{DuplicateVoter, InvalidRequest, UnsupportedVersion, VoterNotFound};
-        match answer {
+        match response {
             Some(ErrorCode::None) => {
                 count(if votes { "voters added" } else { "voters removed" }, 1);
                 self.votes.insert(id, votes);
             }
             Some(DuplicateVoter | VoterNotFound) => drop(self.votes.insert(id, votes)),
             Some(InvalidRequest | UnsupportedVersion) => {}
-            // It may come true, until another change does.
+            // The change may still take effect, so the state is unknown until another change is confirmed.
             Some(_) => drop(self.votes.remove(&id)),
             None => drop(self.unclear.insert(id)),
         }
     }
 
-    /// What was confirmed must be so.
+    /// Checks that every confirmed change is in effect.
     async fn compare(&self) {
         let quorum = loop {
             match self.admin.describe_quorum().await {
@@ -136,13 +136,13 @@ impl Registrar {
             }
         };
         let voters: BTreeSet<NodeId> = quorum.voters.iter().map(|voter| voter.id).collect();
-        // Who asks by itself to vote votes again.
+        // With auto-join, a removed voter adds itself again.
         let is_known =
             |id: &NodeId, votes: bool| !self.unclear.contains(id) && (votes || !self.shape.is_joining);
         for (id, votes) in self.votes.iter().filter(|(id, votes)| is_known(id, **votes)) {
             if voters.contains(id) != *votes {
-                let what = format!("node {id} votes is not {votes}, as was confirmed: {voters:?} do");
-                self.client.history.violated(what);
+                let message = format!("node {id} was confirmed with is_voter={votes}, but the voters are {voters:?}");
+                self.client.history.violated(message);
             }
         }
     }

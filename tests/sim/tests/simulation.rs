@@ -1,17 +1,18 @@
-//! CI's share of the simulation: a seed is one life, a number of seeds for a bounded time without a violation, every kind of
-//! fault and transition reached, every pair of features in one run, and each mistake that can be built in found.
+//! The simulation tests that run in CI. They check that a seed is deterministic, that a time-limited range of seeds has no
+//! violation, that every kind of fault and transition and every pair of features is reached, and that each injectable bug is
+//! found.
 
 use std::process::Command;
 
-/// Seeds of CI's share at most; an hour's worth is `make sim SEEDS=10000`.
+/// Maximum number of seeds in CI. `make sim SEEDS=10000` runs for about an hour.
 const SHARE: &str = "200";
-/// Begin no further seed of the share after this many seconds, if everything was reached by then.
+/// After this many seconds, no further seed is started if all required events were reached.
 const SHARE_SECONDS: &str = "45";
-/// Seeds within which a mistake must be found.
+/// Number of seeds within which an injected bug must be found.
 const SEARCH: &str = "400";
-/// Events that every seed has at least.
+/// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
-/// What the share must have reached.
+/// The events that the CI seeds must reach.
 const REACHED: [&str; 48] = [
     "elections of the quorum",
     "leaders of partitions",
@@ -71,30 +72,30 @@ fn sim(arguments: &[&str]) -> (bool, String) {
 
 #[test]
 fn one_seed_is_one_life() {
-    let lives = [sim(&["one", "--seed", "1"]), sim(&["one", "--seed", "1"])];
-    assert!(lives[0].0, "{}", lives[0].1);
-    assert_eq!(lives[0], lives[1]);
-    assert_ne!(lives[0].1, sim(&["one", "--seed", "2"]).1);
+    let runs = [sim(&["one", "--seed", "1"]), sim(&["one", "--seed", "1"])];
+    assert!(runs[0].0, "{}", runs[0].1);
+    assert_eq!(runs[0], runs[1]);
+    assert_ne!(runs[0].1, sim(&["one", "--seed", "2"]).1);
 }
 
 #[test]
 fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
-    let wanted = REACHED.join(",");
-    let (is_well, told) =
-        sim(&["many", "--seeds", SHARE, "--seconds", SHARE_SECONDS, "--until", &wanted, "--all-pairs"]);
-    assert!(is_well, "{told}");
-    assert!(told.contains(" pairs of features, 0 missing"), "{told}");
+    let required = REACHED.join(",");
+    let (succeeded, output) =
+        sim(&["many", "--seeds", SHARE, "--seconds", SHARE_SECONDS, "--until", &required, "--all-pairs"]);
+    assert!(succeeded, "{output}");
+    assert!(output.contains(" pairs of features, 0 missing"), "{output}");
     for name in REACHED {
-        assert!(told.contains(&format!("  {name}\n")), "{name} was not reached:\n{told}");
+        assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
     }
-    let fewest = told.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
-    assert!(fewest.is_some_and(|fewest| fewest >= EVENTS_MIN), "{told}");
+    let fewest = output.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
+    assert!(fewest.is_some_and(|fewest| fewest >= EVENTS_MIN), "{output}");
 }
 
 #[test]
 fn every_mistake_that_is_built_in_is_found() {
     for flaw in ["acks", "truncation", "vote"] {
-        let (is_found, told) = sim(&["many", "--flaw", flaw, "--seeds", SEARCH, "--find"]);
-        assert!(is_found, "{flaw}:\n{told}");
+        let (is_found, output) = sim(&["many", "--flaw", flaw, "--seeds", SEARCH, "--find"]);
+        assert!(is_found, "{flaw}:\n{output}");
     }
 }

@@ -1,4 +1,4 @@
-//! One process of a cluster, and what it is asked.
+//! One process of a cluster, and the requests that tests send to it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,25 +22,25 @@ pub struct Node {
     pub(super) id: NodeId,
     pub(super) role: Role,
     pub(super) flavor: Flavor,
-    /// The machine of it alone, if it is not this one.
+    /// The node's separate host, or `None` if it runs directly on this machine.
     pub(super) host: Option<Host>,
     pub(super) folder: PathBuf,
     pub(super) port: u16,
     pub(super) controller_port: u16,
-    /// Settings of this node alone; they win over those of every node.
+    /// Settings of only this node. They override the cluster's settings.
     pub(super) settings: Vec<(String, String)>,
     pub(super) process: Option<Process>,
-    /// What ended processes of it said.
+    /// The output of this node's previous processes.
     pub(super) said: Vec<String>,
 }
 
 impl Node {
-    /// Its id.
+    /// Returns the node id.
     pub fn id(&self) -> i32 {
         self.id.0
     }
 
-    /// Whose it is.
+    /// Returns the broker implementation.
     pub fn flavor(&self) -> Flavor {
         self.flavor
     }
@@ -49,60 +49,61 @@ impl Node {
         self.host.as_ref().map_or("127.0.0.1", Host::address)
     }
 
-    /// Its host, if it has one of its own.
+    /// Returns the node's separate host, if it has one.
     pub fn host(&self) -> Option<&Host> {
         self.host.as_ref()
     }
 
-    /// `host:port` for clients.
+    /// Returns the `host:port` for clients.
     pub fn bootstrap(&self) -> String {
         format!("{}:{}", self.address(), self.port)
     }
 
-    /// `host:port` of its controller listener.
+    /// Returns the `host:port` of the controller listener.
     pub fn controller_address(&self) -> String {
         format!("{}:{}", self.address(), self.controller_port)
     }
 
-    /// Where its properties and its data are.
+    /// Returns the directory with the node's properties and data.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The process, if it runs.
+    /// Returns the process, if the node is running.
     pub fn process(&self) -> Option<&Process> {
         self.process.as_ref()
     }
 
-    /// What its processes have printed so far.
+    /// Returns the output of all of the node's processes so far.
     pub fn lines(&self) -> Vec<String> {
         let running = self.process.iter().flat_map(Process::lines);
         self.said.iter().cloned().chain(running).collect()
     }
 
-    /// Asks it at its clients' listener.
+    /// Sends a request to the node's client listener.
     pub fn ask<R: Request>(&self, version: i16, request: &R) -> io::Result<R::Response> {
         frame::exchange(&mut frame::connect(&self.bootstrap())?, version, request)
     }
 
-    /// What it says of `topics`.
+    /// Returns the node's Metadata response for `topics`.
     pub fn metadata(&self, topics: &[&str]) -> io::Result<MetadataResponse> {
         let topic = |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
         let topics = Some(topics.iter().map(topic).collect());
         self.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
     }
 
-    /// The brokers that it names to its clients.
+    /// Returns the ids of the brokers in the node's Metadata response.
     pub fn brokers(&self) -> io::Result<BTreeSet<i32>> {
         Ok(self.metadata(&[])?.brokers.iter().map(|broker| broker.node_id).collect())
     }
 
-    /// Who leads the metadata quorum, as it finds out.
+    /// Returns the quorum leader that the node reports on its client listener.
     pub fn controller(&self) -> io::Result<Option<i32>> {
         Self::leader_of_quorum(&self.bootstrap())
     }
 
-    /// Whether its own controller leads the metadata quorum. It answers at once, where a broker looks for the leader first.
+    /// Returns true if this node's controller is the quorum leader. Queries the controller listener, which responds immediately,
+    /// whereas a broker first searches for the leader.
     pub fn is_active_controller(&self) -> bool {
         Self::leader_of_quorum(&self.controller_address()).is_ok_and(|leader| leader == Some(self.id.0))
     }
@@ -111,23 +112,23 @@ impl Node {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: "__cluster_metadata".into(), partitions }];
         let request = DescribeQuorumRequest { topics };
-        let answer = frame::exchange(&mut frame::connect(address)?, 1, &request)?;
-        let leaders = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut leaders = leaders.filter(|led| led.error_code == 0 && led.leader_id >= 0);
-        Ok(leaders.next().map(|led| led.leader_id))
+        let response = frame::exchange(&mut frame::connect(address)?, 1, &request)?;
+        let leaders = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut leaders = leaders.filter(|partition| partition.error_code == 0 && partition.leader_id >= 0);
+        Ok(leaders.next().map(|partition| partition.leader_id))
     }
 
-    /// Where its pages are.
+    /// Returns the address of the node's HTTP endpoints.
     pub fn http(&self) -> anyhow::Result<String> {
         let line = self.lines().into_iter().rev().find(|line| line.contains("serving metrics and health"));
-        let line = line.context("only our nodes serve pages")?;
+        let line = line.context("only Milena nodes have HTTP endpoints")?;
         Ok(line.split("address=").nth(1).context("an address")?.trim().to_owned())
     }
 
-    /// Status and body of a page of ours.
+    /// Returns the status and body of one of Milena's HTTP endpoints.
     pub fn page(&self, path: &str) -> anyhow::Result<(u16, String)> {
-        let answer = http::ask(&self.http()?, &format!("GET {path}"), "", b"")?;
-        Ok((answer.status, answer.body))
+        let response = http::ask(&self.http()?, &format!("GET {path}"), "", b"")?;
+        Ok((response.status, response.body))
     }
 
     pub(super) fn launch(&mut self, variables: &[(&str, &str)]) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Records of a topic through one node of a cluster: written, read, and counted at a replica that need not lead.
+//! Writes and reads the records of a topic through one node of a cluster, and queries the log end of any replica.
 
 use std::io;
 use std::sync::Arc;
@@ -17,24 +17,24 @@ use milena_protocol::{ErrorCode, PartitionIndex, Records, Timestamp};
 use super::{Node, PATIENCE, TestCluster};
 use crate::wait::eventually;
 
-/// Bytes asked for at once.
+/// Maximum size of one fetch.
 const FETCH_BYTES: i32 = 2 << 20;
 const TIMEOUT_MS: i32 = 10_000;
-/// The replica id by which any replica answers for its own log, up to its end.
+/// The debugging replica id. With it, any replica responds with the offsets of its own log, up to the log end.
 const DEBUGGER: i32 = -2;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// A record as a reader gets it.
+/// A record as a consumer receives it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadRecord {
-    /// Its place in the partition.
+    /// The offset in the partition.
     pub offset: i64,
-    /// Its key, if it has one.
+    /// The key, if present.
     pub key: Option<String>,
-    /// Its value; `None` for a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<String>,
-    /// Its headers, in their order.
+    /// The headers, in order.
     pub headers: Vec<(String, Option<String>)>,
 }
 
@@ -53,26 +53,26 @@ impl ReadRecord {
 }
 
 impl TestCluster {
-    /// The node that leads a partition, as the first broker that answers sees it.
+    /// Returns the leader of a partition, according to the first broker that responds.
     pub fn leader(&self, (topic, index): (&str, i32)) -> Option<&Node> {
         let running = self.nodes().iter().filter(|node| node.process().is_some());
-        let answer = running.into_iter().find_map(|node| node.metadata(&[topic]).ok())?;
-        let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+        let response = running.into_iter().find_map(|node| node.metadata(&[topic]).ok())?;
+        let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
         let leader = partitions.into_iter().find(|found| found.partition_index == index)?.leader_id;
         self.nodes().iter().find(|node| node.id() == leader)
     }
 
-    /// Appends a batch with `acks=all` at the leader, once one takes it; yields its base offset.
+    /// Appends a batch with `acks=all`, retrying until a leader accepts it. Returns its base offset.
     ///
     /// # Panics
-    /// If none does in time.
+    /// If no leader accepts the batch in time.
     pub fn append(&self, partition: (&str, i32), values: &[String]) -> i64 {
-        eventually(&format!("a leader of {partition:?} that takes records"), PATIENCE, || {
+        eventually(&format!("a leader of {partition:?} that accepts records"), PATIENCE, || {
             self.leader(partition)?.append(partition, values).ok()?.ok()
         })
     }
 
-    /// A client of all brokers.
+    /// Returns an admin client for all brokers.
     pub fn admin(&self) -> Admin {
         Admin::new(self.bootstrap().split(',').map(str::to_owned), Options::default())
     }
@@ -98,7 +98,7 @@ impl TestCluster {
 }
 
 impl Node {
-    /// Appends a batch with `acks=all` and yields its base offset, or the refusal.
+    /// Appends a batch with `acks=all`. Returns its base offset or the error code.
     pub fn append(
         &self,
         (topic, index): (&str, i32),
@@ -122,14 +122,14 @@ impl Node {
             topic_data: vec![topic],
             ..Default::default()
         };
-        let answer = self.ask(9, &request)?.responses.remove(0).partition_responses.remove(0);
-        Ok(match ErrorCode::from(answer.error_code) {
-            ErrorCode::None => Ok(answer.base_offset),
+        let response = self.ask(9, &request)?.responses.remove(0).partition_responses.remove(0);
+        Ok(match ErrorCode::from(response.error_code) {
+            ErrorCode::None => Ok(response.base_offset),
             code => Err(code),
         })
     }
 
-    /// Where the log of this replica ends, whether it leads or not.
+    /// Returns the log end offset of this replica, whether it is the leader or not.
     pub fn log_end(&self, partition: (&str, i32)) -> io::Result<Result<i64, ErrorCode>> {
         self.offset(partition, DEBUGGER, LATEST)
     }
@@ -143,14 +143,14 @@ impl Node {
         let partition = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let answer = self.ask(7, &request)?.topics.remove(0).partitions.remove(0);
-        Ok(match ErrorCode::from(answer.error_code) {
-            ErrorCode::None => Ok(answer.offset),
+        let response = self.ask(7, &request)?.topics.remove(0).partitions.remove(0);
+        Ok(match ErrorCode::from(response.error_code) {
+            ErrorCode::None => Ok(response.offset),
             code => Err(code),
         })
     }
 
-    /// Reads a partition from its start to its high watermark, as a consumer that this node serves.
+    /// Reads a partition from this node, from its start to its high watermark.
     pub fn read(&self, partition: (&str, i32)) -> io::Result<Result<Vec<ReadRecord>, ErrorCode>> {
         let [start, end] = [EARLIEST, LATEST].map(|timestamp| self.offset(partition, -1, timestamp));
         let (mut next, end) = match (start?, end?) {
@@ -160,9 +160,9 @@ impl Node {
         let mut records = Vec::new();
         while next < end {
             match self.fetch(partition, next)? {
-                Ok((behind, fetched)) => {
+                Ok((next_offset, fetched)) => {
                     records.extend(fetched.into_iter().filter(|record| record.offset >= next));
-                    next = behind.max(next + 1);
+                    next = next_offset.max(next + 1);
                 }
                 Err(code) => return Ok(Err(code)),
             }
@@ -170,7 +170,7 @@ impl Node {
         Ok(Ok(records))
     }
 
-    /// Some records from the batch of `next` on, and the offset behind them.
+    /// Fetches records starting at the batch that contains `next`. Also returns the offset after them.
     fn fetch(
         &self,
         (topic, partition): (&str, i32),
@@ -189,15 +189,15 @@ impl Node {
             return Ok(Err(data.error_code.into()));
         }
         let bytes = data.records.unwrap_or(Records::Bytes(Default::default())).into_bytes()?;
-        let (mut behind, mut records) = (next, Vec::new());
-        // A batch that is cut off at the end is asked for again.
+        let (mut next_offset, mut records) = (next, Vec::new());
+        // An incomplete last batch is fetched again by the next request.
         for batch in batches(bytes).map_while(Result::ok) {
             batch.check_crc().map_err(io::Error::other)?;
-            behind = batch.header().next_offset().0;
+            next_offset = batch.header().next_offset().0;
             for record in batch.records().map_err(io::Error::other)? {
                 records.push(ReadRecord::new(&record.map_err(io::Error::other)?));
             }
         }
-        Ok(Ok((behind, records)))
+        Ok(Ok((next_offset, records)))
     }
 }

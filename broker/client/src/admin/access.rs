@@ -1,4 +1,4 @@
-//! Rules of access control.
+//! Describes, creates and deletes ACLs.
 
 use std::collections::BTreeSet;
 
@@ -10,30 +10,30 @@ use milena_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAc
 use super::{Admin, CHANGES_PER_REQUEST_MAX};
 use crate::{ClientError, Refused};
 
-/// What stands for everything in a filter.
+/// The filter value that matches everything.
 const ANY: i8 = 1;
 
-/// A rule: who may do what with which resources, or may not. The numbers are Kafka's.
+/// An ACL: allows or denies a principal an operation on matching resources. The numeric codes are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AccessRule {
     /// `User:NAME`.
     pub principal: ByteString,
     /// `ResourceType`: 2 is a topic.
     pub resource: i8,
-    /// `PatternType`: 3 stands for one name, 4 for all that begin so.
+    /// `PatternType`: 3 is a literal name, 4 is a prefix.
     pub pattern: i8,
-    /// Name of the resource, or its beginning.
+    /// The resource name or name prefix.
     pub name: ByteString,
     /// An address, or `*`.
     pub host: ByteString,
-    /// `AclOperation`: 2 stands for all.
+    /// `AclOperation`: 2 means all operations.
     pub operation: i8,
     /// `AclPermissionType`: 2 denies, 3 allows.
     pub permission: i8,
 }
 
 impl Admin {
-    /// Every rule that there is.
+    /// Returns all ACLs.
     pub async fn describe_access_rules(&self) -> Result<BTreeSet<AccessRule>, ClientError> {
         let request = DescribeAclsRequest {
             resource_type_filter: ANY,
@@ -46,7 +46,7 @@ impl Admin {
         };
         let response = self.connection().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
-        let rules = response.resources.into_iter().flat_map(|resource| {
+        let acls = response.resources.into_iter().flat_map(|resource| {
             let (kind, pattern, name) =
                 (resource.resource_type, resource.pattern_type, resource.resource_name);
             resource.acls.into_iter().map(move |entry| AccessRule {
@@ -59,32 +59,32 @@ impl Admin {
                 permission: entry.permission_type,
             })
         });
-        Ok(rules.collect())
+        Ok(acls.collect())
     }
 
-    /// Makes rules. One that is there already is no error. The answers have the order of the rules.
+    /// Creates ACLs. An ACL that already exists is not an error. The results are in input order.
     pub async fn create_access_rules(
         &self,
-        rules: &[AccessRule],
+        acls: &[AccessRule],
     ) -> Result<Vec<Result<(), Refused>>, ClientError> {
-        let mut results = Vec::with_capacity(rules.len());
-        for rules in rules.chunks(CHANGES_PER_REQUEST_MAX) {
-            let request = CreateAclsRequest { creations: rules.iter().map(creation).collect() };
+        let mut results = Vec::with_capacity(acls.len());
+        for acls in acls.chunks(CHANGES_PER_REQUEST_MAX) {
+            let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
             let response = self.connection().await?.send(&request).await?;
-            let answers = response.results.iter();
-            results.extend(answers.map(|item| Refused::check(item.error_code, item.error_message.as_ref())));
+            let responses = response.results.iter();
+            results.extend(responses.map(|item| Refused::check(item.error_code, item.error_message.as_ref())));
         }
         Ok(results)
     }
 
-    /// Removes exactly these rules. One that is not there is no error. The answers have the order of the rules.
+    /// Deletes exactly these ACLs. An ACL that does not exist is not an error. The results are in input order.
     pub async fn delete_access_rules(
         &self,
-        rules: &[AccessRule],
+        acls: &[AccessRule],
     ) -> Result<Vec<Result<(), Refused>>, ClientError> {
-        let mut results = Vec::with_capacity(rules.len());
-        for rules in rules.chunks(CHANGES_PER_REQUEST_MAX) {
-            let request = DeleteAclsRequest { filters: rules.iter().map(exactly).collect() };
+        let mut results = Vec::with_capacity(acls.len());
+        for acls in acls.chunks(CHANGES_PER_REQUEST_MAX) {
+            let request = DeleteAclsRequest { filters: acls.iter().map(exactly).collect() };
             let response = self.connection().await?.send(&request).await?;
             results.extend(response.filter_results.iter().map(|item| {
                 let matching = item.matching_acls.iter();
@@ -97,27 +97,27 @@ impl Admin {
     }
 }
 
-fn creation(rule: &AccessRule) -> AclCreation {
+fn creation(acl: &AccessRule) -> AclCreation {
     AclCreation {
-        resource_type: rule.resource,
-        resource_name: rule.name.clone(),
-        resource_pattern_type: rule.pattern,
-        principal: rule.principal.clone(),
-        host: rule.host.clone(),
-        operation: rule.operation,
-        permission_type: rule.permission,
+        resource_type: acl.resource,
+        resource_name: acl.name.clone(),
+        resource_pattern_type: acl.pattern,
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation,
+        permission_type: acl.permission,
     }
 }
 
-/// The filter that matches this rule alone.
-fn exactly(rule: &AccessRule) -> DeleteAclsFilter {
+/// Returns a filter that matches only this ACL.
+fn exactly(acl: &AccessRule) -> DeleteAclsFilter {
     DeleteAclsFilter {
-        resource_type_filter: rule.resource,
-        resource_name_filter: Some(rule.name.clone()),
-        pattern_type_filter: rule.pattern,
-        principal_filter: Some(rule.principal.clone()),
-        host_filter: Some(rule.host.clone()),
-        operation: rule.operation,
-        permission_type: rule.permission,
+        resource_type_filter: acl.resource,
+        resource_name_filter: Some(acl.name.clone()),
+        pattern_type_filter: acl.pattern,
+        principal_filter: Some(acl.principal.clone()),
+        host_filter: Some(acl.host.clone()),
+        operation: acl.operation,
+        permission_type: acl.permission,
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster and its brokers.
+//! Describes the cluster and unregisters brokers.
 
 use bytestring::ByteString;
 use milena_protocol::NodeId;
@@ -7,14 +7,14 @@ use milena_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest}
 use super::Admin;
 use crate::{ClientError, Refused};
 
-/// A cluster as one of its brokers sees it.
+/// The cluster as reported by one of its brokers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterDescription {
     /// The cluster's id.
     pub cluster_id: ByteString,
     /// The broker to which changes may be sent.
     pub controller: Option<NodeId>,
-    /// Registered brokers; fenced ones only where the broker speaks version 2 (KIP-1073).
+    /// Registered brokers. Fenced brokers are included only if the broker supports version 2 (KIP-1073).
     pub brokers: Vec<BrokerDescription>,
 }
 
@@ -23,13 +23,13 @@ pub struct ClusterDescription {
 pub struct BrokerDescription {
     /// Its node id.
     pub id: NodeId,
-    /// Advertised host of the listener that was asked.
+    /// Advertised host for the listener that received the request.
     pub host: ByteString,
-    /// Advertised port of the listener that was asked.
+    /// Advertised port for the listener that received the request.
     pub port: u16,
     /// Its rack.
     pub rack: Option<ByteString>,
-    /// Whether it is registered but takes no part.
+    /// Whether the broker is registered but fenced.
     pub fenced: bool,
 }
 
@@ -53,7 +53,7 @@ impl Admin {
         })
     }
 
-    /// Has the cluster forget a broker that has stopped for good.
+    /// Unregisters a broker that has stopped permanently.
     pub async fn unregister_broker(&self, id: NodeId) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest { broker_id: id.0 };
         let response = self.connection().await?.send(&request).await?;

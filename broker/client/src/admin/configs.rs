@@ -12,13 +12,13 @@ use milena_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsR
 use super::{Admin, PerItem, text};
 use crate::{ClientError, Connection, Refused};
 
-/// What kind of thing is configured; the numbers are those of `ConfigResource.Type`.
+/// The type of a configuration resource. The numbers are those of `ConfigResource.Type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum ConfigKind {
     /// A topic, by name.
     Topic = 2,
-    /// A broker, by node id; all brokers, by the empty name.
+    /// One broker, by node id. The empty name means all brokers.
     Broker = 4,
     /// The log levels of a broker, by node id.
     BrokerLogger = 8,
@@ -36,32 +36,32 @@ impl ConfigKind {
     }
 }
 
-/// A thing that is configured.
+/// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// What it is.
+    /// The resource type.
     pub kind: ConfigKind,
-    /// Which one.
+    /// The resource name.
     pub name: String,
 }
 
 impl ConfigResource {
-    /// The topic of that name.
+    /// Returns the resource for the topic `name`.
     pub fn topic(name: impl Into<String>) -> Self {
         Self { kind: ConfigKind::Topic, name: name.into() }
     }
 
-    /// The broker of that id.
+    /// Returns the resource for the broker `node`.
     pub fn broker(node: NodeId) -> Self {
         Self { kind: ConfigKind::Broker, name: node.to_string() }
     }
 
-    /// What holds for every broker that says nothing else.
+    /// Returns the resource for the cluster-wide broker defaults.
     pub fn all_brokers() -> Self {
         Self { kind: ConfigKind::Broker, name: String::new() }
     }
 
-    /// The one broker that can answer for it, if there is only one.
+    /// Returns the broker that must handle requests for this resource, or `None` if any broker can.
     fn only_broker(&self) -> Option<NodeId> {
         match self.kind {
             ConfigKind::Broker | ConfigKind::BrokerLogger => self.name.parse().ok().map(NodeId),
@@ -70,7 +70,7 @@ impl ConfigResource {
     }
 }
 
-/// Where a value comes from; the numbers are those of `DescribeConfigsResponse.ConfigSource`.
+/// The source of a value. The numbers are those of `DescribeConfigsResponse.ConfigSource`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigSource {
     /// Set on the topic.
@@ -81,9 +81,9 @@ pub enum ConfigSource {
     DynamicDefaultBroker,
     /// Set in the broker's file or environment.
     StaticBroker,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
-    /// Any other.
+    /// Any other source, by its numeric code.
     Other(i8),
 }
 
@@ -103,9 +103,9 @@ impl From<i8> for ConfigSource {
 /// The value of one key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfigEntry {
-    /// None where the value is sensitive, or absent.
+    /// `None` if the value is sensitive or absent.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: ConfigSource,
     /// Whether it cannot be changed at run time.
     pub read_only: bool,
@@ -116,9 +116,9 @@ pub struct ConfigEntry {
 /// A change of one key.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ConfigChange {
-    /// Sets it.
+    /// Sets the value.
     Set(String),
-    /// Puts it back to what it is without a setting.
+    /// Resets the key to its default.
     Delete,
     /// Adds to a list.
     Append(String),
@@ -149,7 +149,7 @@ impl Admin {
         self.describe_config_keys(resources, None).await
     }
 
-    /// Describes these keys of each resource; every key where there are none named.
+    /// Describes the given keys of each resource, or all keys if `keys` is `None`.
     pub async fn describe_config_keys(
         &self,
         resources: &[ConfigResource],
@@ -165,7 +165,7 @@ impl Admin {
         Ok(described)
     }
 
-    /// Changes single keys of each resource, or only checks that it could; other keys stay as they are.
+    /// Changes individual keys of each resource and leaves other keys unchanged. `validate_only` only validates the changes.
     pub async fn incremental_alter_configs(
         &self,
         changes: &[(ConfigResource, BTreeMap<String, ConfigChange>)],
@@ -193,7 +193,7 @@ impl Admin {
     }
 }
 
-/// Items by the broker that must answer for them; none means any.
+/// Groups items by the broker that must handle them. `None` means any broker.
 fn by_broker<T>(items: &[T], resource: fn(&T) -> &ConfigResource) -> BTreeMap<Option<NodeId>, Vec<&T>> {
     let mut brokers: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for item in items {

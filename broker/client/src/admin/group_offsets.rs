@@ -12,7 +12,7 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use super::{Admin, PerItem, TopicPartition, text};
 use crate::{ClientError, Connection, Refused};
 
-/// The newest versions that name topics instead of their ids.
+/// The newest API version that identifies topics by name instead of by id.
 const VERSION_MAX: i16 = 9;
 
 /// An offset that a group has committed.
@@ -20,34 +20,34 @@ const VERSION_MAX: i16 = 9;
 pub struct CommittedOffset {
     /// The next record to read.
     pub offset: Offset,
-    /// Epoch of the record before it, if the member said so.
+    /// Leader epoch of the preceding record, if the member sent it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// What the member added.
+    /// The metadata string that the member committed with the offset.
     pub metadata: String,
-    /// In a share group: the records from the offset on that are not finished.
+    /// For a share group: the number of unfinished records at or after the offset.
     pub unfinished: Option<i64>,
 }
 
 impl CommittedOffset {
-    /// The records that the group has yet to read of a partition that ends at `end`.
+    /// Returns the number of records that the group has not read yet, given the partition's end offset.
     pub fn lag(&self, end: i64) -> i64 {
         self.unfinished.unwrap_or(end - self.offset.0).max(0)
     }
 }
 
-/// Who commits, where it is a member.
+/// The identity of the group member that commits offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// The id that it was given.
+    /// The member id.
     pub id: ByteString,
-    /// The name that it keeps, if it has one.
+    /// The group instance id, for a static member.
     pub instance: Option<ByteString>,
-    /// The generation that it is in.
+    /// The member's group generation.
     pub generation: i32,
 }
 
 impl Admin {
-    /// Every offset that `group` has committed.
+    /// Returns all offsets that `group` has committed.
     pub async fn group_offsets(
         &self,
         group: &str,
@@ -55,7 +55,7 @@ impl Admin {
         committed(&self.coordinator_of(group).await?, group).await
     }
 
-    /// The same in one request, for a caller that has found the coordinator.
+    /// Like `group_offsets`, but sends only one request, for callers that have already found the coordinator.
     pub async fn group_offsets_at(
         &self,
         coordinator: NodeId,
@@ -73,7 +73,7 @@ impl Admin {
         commit(&self.coordinator_of(group).await?, group, None, offsets).await
     }
 
-    /// Forgets the offsets of partitions that no member reads.
+    /// Deletes the committed offsets of partitions that no member is consuming.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
@@ -100,18 +100,18 @@ impl Admin {
     }
 }
 
-/// Asks the coordinator for every offset of `group`.
+/// Fetches all committed offsets of `group` from the coordinator.
 pub(crate) async fn committed(
     coordinator: &Connection,
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-    // Versions up to 7 have the one field, later ones the other.
-    let of_group =
+    // Versions up to 7 use `group_id` and `topics`. Later versions use `groups`.
+    let request_group =
         OffsetFetchRequestGroup { group_id: text(group), topics: None, ..OffsetFetchRequestGroup::default() };
     let request = OffsetFetchRequest {
         group_id: text(group),
         topics: None,
-        groups: vec![of_group],
+        groups: vec![request_group],
         require_stable: false,
     };
     let response = coordinator.send_up_to(VERSION_MAX, &request).await?;
@@ -153,7 +153,7 @@ pub(crate) async fn committed(
     Ok(offsets)
 }
 
-/// Commits offsets, as a member or for a group that has none.
+/// Commits offsets, either as a member or for a group without members.
 pub(crate) async fn commit(
     coordinator: &Connection,
     group: &str,

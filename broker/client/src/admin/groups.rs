@@ -1,4 +1,4 @@
-//! Groups: which there are, who is in them, and which broker coordinates each.
+//! Lists, describes and deletes groups, and finds their coordinators.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -20,7 +20,7 @@ use crate::{ClientError, Connection, Refused};
 pub struct GroupListing {
     /// Its id.
     pub id: String,
-    /// What its members are, `consumer` for consumers; empty where only offsets are committed.
+    /// The protocol type: `consumer` for consumers, or empty if the group only stores offsets.
     pub protocol_type: String,
     /// Its state, such as `Stable`.
     pub state: String,
@@ -28,23 +28,23 @@ pub struct GroupListing {
     pub kind: String,
 }
 
-/// The epochs of a group whose partitions the broker assigns.
+/// The epochs of a group that uses broker-side assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupEpochs {
-    /// Grows when members, subscriptions or topics change.
+    /// The group epoch. It increases when members, subscriptions or topics change.
     pub group: i32,
     /// The group epoch that the target assignment was computed for.
     pub target: i32,
 }
 
-/// A group.
+/// The state and members of a group.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupDescription {
     /// Its state, such as `Stable`.
     pub state: String,
-    /// What its members are, `consumer` for consumers.
+    /// The protocol type: `consumer` for consumers.
     pub protocol_type: String,
-    /// The assignor that they agreed on.
+    /// The assignor that the group has selected.
     pub protocol: String,
     /// `None` for a classic group.
     pub epochs: Option<GroupEpochs>,
@@ -57,26 +57,26 @@ pub struct GroupDescription {
 /// A member of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberDescription {
-    /// The id that it was given.
+    /// The member id.
     pub id: String,
-    /// The name that it keeps, if it has one.
+    /// The group instance id, for a static member.
     pub instance: Option<String>,
-    /// What it calls itself.
+    /// The member's client id.
     pub client_id: String,
-    /// Its address.
+    /// The member's host address.
     pub host: String,
-    /// The partitions that it reads, if it is a consumer.
+    /// The assigned partitions, if the member is a consumer.
     pub partitions: Vec<TopicPartition>,
-    /// `None` in a classic group.
+    /// The member epoch, or `None` in a classic group.
     pub epoch: Option<i32>,
-    /// In a consumer group: the partitions that it will have when the rebalance has ended.
+    /// In a consumer group: the partitions that the member will own after the rebalance.
     pub target: Option<Vec<TopicPartition>>,
-    /// It speaks the classic protocol in a consumer group.
+    /// Whether the member uses the classic protocol in a consumer group.
     pub is_classic: bool,
 }
 
 impl Admin {
-    /// The broker that coordinates `group`. The first question for one makes the topic of the offsets.
+    /// Returns the coordinator of `group`. The first lookup in a cluster creates the offsets topic.
     pub async fn coordinator(&self, group: &str) -> Result<BrokerDescription, ClientError> {
         let request =
             FindCoordinatorRequest { key: text(group), key_type: 0, coordinator_keys: vec![text(group)] };
@@ -105,7 +105,7 @@ impl Admin {
         self.broker(coordinator.id).await
     }
 
-    /// Every group of the cluster.
+    /// Lists all groups of the cluster.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let mut groups = Vec::new();
         for broker in self.describe_cluster().await?.brokers.iter().filter(|broker| !broker.fenced) {
@@ -115,7 +115,7 @@ impl Admin {
         Ok(groups)
     }
 
-    /// The groups that one broker coordinates.
+    /// Lists the groups that one broker coordinates.
     pub async fn list_groups_at(&self, coordinator: NodeId) -> Result<Vec<GroupListing>, ClientError> {
         let response = self.broker(coordinator).await?.send(&ListGroupsRequest::default()).await?;
         Refused::check(response.error_code, None)?;
@@ -128,7 +128,8 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// Describes a consumer group or a classic group. An unknown group is `Dead`, or GROUP_ID_NOT_FOUND from newer brokers.
+    /// Describes a consumer group or a classic group. An unknown group has the state `Dead`; newer brokers return
+    /// GROUP_ID_NOT_FOUND instead.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let coordinator = self.coordinator(group).await?;
         match self.describe_consumer_group(group, coordinator.clone()).await {
@@ -162,7 +163,7 @@ impl Admin {
         let described =
             self.broker(coordinator.id).await?.send(&request).await?.groups.pop().unwrap_or_default();
         Refused::check(described.error_code, described.error_message.as_ref())?;
-        let named = |all: Assignment| {
+        let to_partitions = |all: Assignment| {
             sorted(all.topic_partitions.into_iter().map(|it| (it.topic_name, it.partitions)))
         };
         let members = described.members.into_iter().map(|member| MemberDescription {
@@ -170,9 +171,9 @@ impl Admin {
             instance: member.instance_id.as_ref().map(ToString::to_string),
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
-            partitions: named(member.assignment),
+            partitions: to_partitions(member.assignment),
             epoch: Some(member.member_epoch),
-            target: Some(named(member.target_assignment)),
+            target: Some(to_partitions(member.target_assignment)),
             is_classic: member.member_type == 0,
         });
         Ok(GroupDescription {
@@ -205,18 +206,18 @@ fn member(member: DescribedGroupMember) -> MemberDescription {
     }
 }
 
-/// What other programs than consumers assign to each other is theirs.
+/// Decodes a consumer's assignment. Returns no partitions for other protocol types, whose formats are opaque.
 fn partitions(assignment: Bytes) -> Vec<TopicPartition> {
     let assignment = ConsumerProtocolAssignment::from_versioned_bytes(assignment).unwrap_or_default();
     sorted(assignment.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions)))
 }
 
-/// Whether the cluster has no such group of the type that was asked for.
+/// Returns whether `error` means that the cluster has no such group of the requested type.
 pub(super) fn is_of_other_type(error: &ClientError) -> bool {
     use ErrorCode::{GroupIdNotFound, InvalidGroupId, UnsupportedVersion};
     match error {
-        ClientError::Refused(refused) => {
-            matches!(refused.code, GroupIdNotFound | InvalidGroupId | UnsupportedVersion)
+        ClientError::Refused(rejection) => {
+            matches!(rejection.code, GroupIdNotFound | InvalidGroupId | UnsupportedVersion)
         }
         other => matches!(other, ClientError::Version { .. }),
     }

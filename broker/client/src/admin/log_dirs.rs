@@ -9,13 +9,14 @@ use crate::{ClientError, Refused};
 /// A log directory of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirDescription {
-    /// Bytes that its disk has left; none where the broker does not say.
+    /// Free bytes on the disk, or `None` if the broker does not report them.
     pub usable_bytes: Option<u64>,
-    /// Size of its disk; none where the broker does not say.
+    /// Size of the disk, or `None` if the broker does not report it.
     pub total_bytes: Option<u64>,
-    /// Whether it takes no new partitions (KIP-1066).
+    /// Whether the directory accepts no new partitions (KIP-1066).
     pub is_cordoned: bool,
-    /// Whether the broker reports an error for it. Only a full directory of Milena lists its partitions nevertheless.
+    /// Whether the broker reports an error for the directory. An offline directory lists no partitions, unless it is a full
+    /// directory of a Milena broker.
     pub is_offline: bool,
     /// The partitions in it, and their size in bytes.
     pub partitions: Vec<(TopicPartition, u64)>,

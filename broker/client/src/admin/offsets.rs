@@ -1,4 +1,4 @@
-//! Where the logs of partitions begin and end, and records that are deleted before an offset.
+//! Lists the offsets of partitions, and deletes records before an offset.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,22 @@ use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 use super::{Admin, PerItem, TopicPartition, change_timeout_ms, text};
 use crate::{ClientError, Refused};
 
-/// Which offset is asked for.
+/// Selects the offset to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first one.
+    /// The log start offset.
     Earliest,
-    /// The one that the next record gets.
+    /// The offset that the next record will get.
     Latest,
-    /// That of the record with the largest timestamp.
+    /// The offset of the record with the largest timestamp.
     MaxTimestamp,
-    /// The first one that the leader has on its own disks.
+    /// The first offset on the leader's local disks.
     EarliestLocal,
-    /// The last one in remote storage.
+    /// The last offset in remote storage.
     LatestTiered,
-    /// The first one that is not in remote storage yet.
+    /// The first offset that is not in remote storage yet.
     EarliestPendingUpload,
-    /// The first one with this timestamp or a later one.
+    /// The first offset with this timestamp or a later one.
     At(Timestamp),
 }
 
@@ -43,23 +43,23 @@ impl OffsetSpec {
     }
 }
 
-/// An offset that was found; -1 where no record matches.
+/// The result of an offset lookup. The offset is -1 if no record matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundOffset {
     /// The offset.
     pub offset: Offset,
-    /// The timestamp of its record, where one was looked for.
+    /// The timestamp of the record, if the lookup was by timestamp.
     pub timestamp: Timestamp,
 }
 
 impl Admin {
-    /// Asks the leader of each partition. With `read_committed` the end is that of the decided transactions.
+    /// Requests the offsets from each partition's leader. With `read_committed`, the latest offset is the last stable offset.
     pub async fn list_offsets(
         &self,
-        wanted: &BTreeMap<TopicPartition, OffsetSpec>,
+        specs: &BTreeMap<TopicPartition, OffsetSpec>,
         read_committed: bool,
     ) -> Result<PerItem<TopicPartition, FoundOffset>, ClientError> {
-        let (by_leader, mut found) = self.by_leader(wanted).await?;
+        let (by_leader, mut found) = self.by_leader(specs).await?;
         for (leader, partitions) in by_leader {
             let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
             for ((topic, partition), spec) in partitions {
@@ -93,7 +93,7 @@ impl Admin {
         Ok(found)
     }
 
-    /// Deletes the records before each offset (-1: all there are); yields where the logs begin.
+    /// Deletes the records before each offset (-1 deletes all records). Returns the new log start offsets.
     pub async fn delete_records(
         &self,
         before: &BTreeMap<TopicPartition, Offset>,
@@ -121,7 +121,7 @@ impl Admin {
         Ok(deleted)
     }
 
-    /// Items by the leader of their partition, and the refusals of those that have none.
+    /// Groups items by partition leader. Also returns an error for each partition that has no leader.
     async fn by_leader<'a, T, R>(
         &self,
         items: &'a BTreeMap<TopicPartition, T>,
@@ -136,16 +136,16 @@ impl Admin {
             let leader = partition.ok_or_else(unknown)?.leader;
             leader.ok_or(Refused { code: ErrorCode::LeaderNotAvailable, message: None })
         };
-        let (mut led, mut refused) = (ByLeader::new(), BTreeMap::new());
+        let (mut grouped, mut errors) = (ByLeader::new(), BTreeMap::new());
         for (partition, item) in items {
             match leader(partition) {
-                Ok(leader) => led.entry(leader).or_default().push((partition, item)),
-                Err(refusal) => drop(refused.insert(partition.clone(), Err(refusal))),
+                Ok(leader) => grouped.entry(leader).or_default().push((partition, item)),
+                Err(rejection) => drop(errors.insert(partition.clone(), Err(rejection))),
             }
         }
-        Ok((led, refused))
+        Ok((grouped, errors))
     }
 }
 
-/// Partitions and what is wanted of them, by leader.
+/// Partitions and their request arguments, grouped by leader.
 type ByLeader<'a, T> = BTreeMap<NodeId, Vec<(&'a TopicPartition, &'a T)>>;

@@ -1,4 +1,4 @@
-//! Passwords of users who log in by SCRAM (KIP-554).
+//! SCRAM credentials of users (KIP-554).
 
 use std::collections::BTreeMap;
 
@@ -13,37 +13,37 @@ use super::{Admin, CHANGES_PER_REQUEST_MAX, PerItem, text};
 use crate::security::scram::{Hash, SaltedPassword};
 use crate::{ClientError, Refused};
 
-/// What becomes of the password that a user has for one mechanism.
+/// A change to a user's password for one SCRAM mechanism.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PasswordChange {
-    /// It is this one.
+    /// Sets the password.
     Set(SaltedPassword),
-    /// There is none.
+    /// Deletes the password for this mechanism.
     Delete(Hash),
 }
 
 impl Admin {
-    /// How often the passwords of `users` are hashed, by mechanism. Users without any are left out.
+    /// Returns the SCRAM iteration count of each user, per mechanism. Users without credentials are omitted.
     pub async fn describe_passwords(
         &self,
         users: &[String],
     ) -> Result<BTreeMap<String, BTreeMap<Hash, u32>>, ClientError> {
         let mut passwords = BTreeMap::new();
-        // Kafka takes an empty list for all users.
+        // Kafka interprets an empty list as all users.
         for users in users.chunks(CHANGES_PER_REQUEST_MAX) {
-            let named = users.iter().map(|name| UserName { name: text(name) }).collect();
-            let request = DescribeUserScramCredentialsRequest { users: Some(named) };
+            let names = users.iter().map(|name| UserName { name: text(name) }).collect();
+            let request = DescribeUserScramCredentialsRequest { users: Some(names) };
             let response = self.connection().await?.send(&request).await?;
             Refused::check(response.error_code, response.error_message.as_ref())?;
             for user in response.results {
                 match Refused::check(user.error_code, user.error_message.as_ref()) {
-                    Err(refused) if refused.code == ErrorCode::ResourceNotFound => continue,
+                    Err(rejection) if rejection.code == ErrorCode::ResourceNotFound => continue,
                     result => result?,
                 }
-                let of_mechanism = user.credential_infos.iter().filter_map(|info| {
+                let by_mechanism = user.credential_infos.iter().filter_map(|info| {
                     Some((Hash::from_code(info.mechanism)?, u32::try_from(info.iterations).ok()?))
                 });
-                passwords.insert(user.user.to_string(), of_mechanism.collect());
+                passwords.insert(user.user.to_string(), by_mechanism.collect());
             }
         }
         Ok(passwords)

@@ -1,4 +1,4 @@
-//! The metadata quorum: who leads it, who votes, who lags; and changes of its voters (KIP-595, KIP-853).
+//! Describes the metadata quorum (leader, voters, lag) and changes its voters (KIP-595, KIP-853).
 
 use bytestring::ByteString;
 use milena_protocol::messages::add_raft_voter::Listener;
@@ -14,16 +14,16 @@ use crate::{ClientError, Refused};
 /// The topic of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// The quorum as its leader sees it.
+/// The quorum as reported by its leader.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QuorumDescription {
-    /// Who leads it, which is the active controller.
+    /// The quorum leader, which is the active controller.
     pub leader: Option<NodeId>,
     /// Everything below this offset is committed.
     pub high_watermark: i64,
-    /// Those whose majority commits.
+    /// The voters. A majority of them commits a record.
     pub voters: Vec<QuorumReplica>,
-    /// Those that read along.
+    /// The replicas that fetch the log but do not vote.
     pub observers: Vec<QuorumReplica>,
 }
 
@@ -32,11 +32,11 @@ pub struct QuorumDescription {
 pub struct QuorumReplica {
     /// Its node id.
     pub id: NodeId,
-    /// The directory that holds its log; zero where the broker speaks a version below 2.
+    /// The id of the directory that holds the log, or zero if the broker only supports versions below 2.
     pub directory: Uuid,
-    /// Where its log ends, as far as the leader knows; -1 where it does not.
+    /// The log end offset as known to the leader, or -1 if unknown.
     pub log_end_offset: i64,
-    /// When it last had all that the leader had, in milliseconds since 1970; -1 where the leader does not know.
+    /// When the replica was last caught up with the leader, in milliseconds since the Unix epoch, or -1 if unknown.
     pub last_caught_up_ms: i64,
 }
 
@@ -56,7 +56,7 @@ pub struct NewVoter {
 }
 
 impl Admin {
-    /// Describes the metadata quorum. The answer is the leader's: the broker that is asked passes the question on.
+    /// Describes the metadata quorum. The broker forwards the request to the quorum leader.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, ClientError> {
         let topic = RequestTopicData {
             topic_name: ByteString::from_static(METADATA_TOPIC),
@@ -73,7 +73,7 @@ impl Admin {
         Ok(partition.into())
     }
 
-    /// Makes an observer a voter, and waits until that is committed. `cluster_id` guards against the wrong cluster.
+    /// Promotes an observer to voter and waits until the change is committed. `cluster_id` prevents changing the wrong cluster.
     pub async fn add_raft_voter(&self, cluster_id: &str, voter: &NewVoter) -> Result<(), ClientError> {
         let listener = Listener { name: text(&voter.listener), host: text(&voter.host), port: voter.port };
         let request = AddRaftVoterRequest {
@@ -88,7 +88,7 @@ impl Admin {
         Ok(Refused::check(response.error_code, response.error_message.as_ref())?)
     }
 
-    /// Takes the voter with this node id and directory out of the quorum, and waits until that is committed.
+    /// Removes the voter with this node id and directory id, and waits until the change is committed.
     pub async fn remove_raft_voter(
         &self,
         cluster_id: &str,

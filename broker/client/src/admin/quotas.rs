@@ -9,26 +9,26 @@ use milena_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRe
 use super::{Admin, PerItem, text};
 use crate::{ClientError, Refused};
 
-/// Whom a quota is for: names by type (`user`, `client-id` or `ip`), `None` for the default of all names.
+/// The entity that a quota applies to: a name per type (`user`, `client-id` or `ip`). `None` is the default entity.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
-/// Which names of a type are asked for.
+/// Selects which entity names of a type match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaMatch {
-    /// This one, or `None` for the default.
+    /// Exactly this name, or the default entity if `None`.
     One(Option<String>),
-    /// All, and the default.
+    /// All names and the default entity.
     Any,
 }
 
 impl Admin {
-    /// The quotas by entity and key, of entities that have exactly these types.
+    /// Returns the quotas, by entity and key, of the entities that have exactly the types in `filter`.
     pub async fn describe_client_quotas(
         &self,
         filter: &BTreeMap<String, QuotaMatch>,
     ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
-        let component = |(kind, wanted): (&String, &QuotaMatch)| {
-            let (match_type, name) = match wanted {
+        let component = |(kind, quota_match): (&String, &QuotaMatch)| {
+            let (match_type, name) = match quota_match {
                 QuotaMatch::One(Some(name)) => (0, Some(text(name))),
                 QuotaMatch::One(None) => (1, None),
                 QuotaMatch::Any => (2, None),
@@ -42,7 +42,8 @@ impl Admin {
         Ok(response.entries.into_iter().flatten().map(entry).collect())
     }
 
-    /// Sets and removes (`None`) quotas of each entity by key, or only checks that it could; other keys stay as they are.
+    /// Sets or removes (`None`) quotas by entity and key, and leaves other keys unchanged. `validate_only` only validates the
+    /// changes.
     pub async fn alter_client_quotas(
         &self,
         changes: &[(QuotaEntity, BTreeMap<String, Option<f64>>)],
@@ -67,7 +68,7 @@ fn entry(entry: EntryData) -> (QuotaEntity, BTreeMap<String, f64>) {
 }
 
 fn alteration((entity, values): &(QuotaEntity, BTreeMap<String, Option<f64>>)) -> RequestEntryData {
-    let named = entity.iter().map(|(kind, name)| RequestEntityData {
+    let names = entity.iter().map(|(kind, name)| RequestEntityData {
         entity_type: text(kind),
         entity_name: name.as_deref().map(text),
     });
@@ -76,5 +77,5 @@ fn alteration((entity, values): &(QuotaEntity, BTreeMap<String, Option<f64>>)) -
         value: value.unwrap_or_default(),
         remove: value.is_none(),
     });
-    RequestEntryData { entity: named.collect(), ops: ops.collect() }
+    RequestEntryData { entity: names.collect(), ops: ops.collect() }
 }

@@ -1,4 +1,4 @@
-//! Replicas that move from broker to broker (KIP-455).
+//! Partition reassignments (KIP-455).
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,28 @@ use milena_protocol::{NodeId, PartitionIndex};
 use super::{Admin, PerItem, change_timeout_ms, text};
 use crate::{ClientError, Refused};
 
-/// A partition by the name of its topic and its index.
+/// A topic name and a partition index.
 pub type TopicPartition = (String, PartitionIndex);
 
-/// A partition whose replicas move.
+/// A reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Reassignment {
-    /// All replicas it has meanwhile, those that will go included.
+    /// All current replicas, including those being removed.
     pub replicas: Vec<NodeId>,
-    /// Those that are to become replicas.
+    /// The replicas being added.
     pub adding: Vec<NodeId>,
-    /// Those that will be replicas no more.
+    /// The replicas being removed.
     pub removing: Vec<NodeId>,
 }
 
 impl Admin {
-    /// Asks for other replicas of each partition, the preferred leader first; they move in the background.
+    /// Starts reassigning each partition to the given replicas, preferred leader first. The data moves in the background.
     pub async fn alter_reassignments(
         &self,
-        wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
+        targets: &BTreeMap<TopicPartition, Vec<NodeId>>,
     ) -> Result<PerItem<TopicPartition, ()>, ClientError> {
         let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
-        for ((topic, partition), replicas) in wanted {
+        for ((topic, partition), replicas) in targets {
             topics.entry(topic).or_default().push(ReassignablePartition {
                 partition_index: partition.0,
                 replicas: Some(replicas.iter().map(|node| node.0).collect()),
@@ -54,7 +54,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Every partition whose replicas move now.
+    /// Lists the reassignments in progress.
     pub async fn list_reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: change_timeout_ms(), topics: None };
         let response = self.connection().await?.send(&request).await?;

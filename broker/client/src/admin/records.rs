@@ -1,4 +1,4 @@
-//! One read of a partition, without a consumer: it never waits for records and never creates a topic.
+//! Reads a partition once, without a consumer. The read never waits for records and never creates a topic.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use crate::{ClientError, Refused};
 const THROTTLED_READS_MAX: usize = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
-/// What to read.
+/// The parameters of one read.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchRead {
     /// The first batch contains this offset, or follows it.
     pub offset: Offset,
-    /// A first batch that is larger comes alone.
+    /// The size limit. If the first batch exceeds it, only that batch is returned.
     pub bytes_max: i32,
     /// Whether batches of open and aborted transactions are left out.
     pub read_committed: bool,
 }
 
 impl Admin {
-    /// Returns the offset of the next read, and the batches that consumers see.
+    /// Returns the offset for the next read, and the batches that are visible to consumers.
     pub async fn read_batches(
         &self,
         leader: NodeId,
@@ -51,7 +51,7 @@ impl Admin {
                 Refused::check(data.error_code, None)?;
                 return batches::shown(data, read.offset, read.read_committed);
             }
-            // A client above its quota gets an answer without the partition.
+            // If the client exceeds its quota, the response omits the partition.
             let pause = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or_default());
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }

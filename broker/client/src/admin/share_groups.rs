@@ -58,7 +58,7 @@ impl Admin {
         }
     }
 
-    /// Whether there is a share group of this name.
+    /// Returns whether a share group with this name exists.
     async fn is_share_group(&self, group: &str) -> Result<bool, ClientError> {
         match self.describe_share_group(group).await {
             Err(error) if is_of_other_type(&error) => Ok(false),
@@ -66,7 +66,7 @@ impl Admin {
         }
     }
 
-    /// The committed offsets of a group, or the start offsets of a share group.
+    /// Returns the committed offsets of a group, or the start offsets of a share group.
     pub async fn any_group_offsets(
         &self,
         group: &str,
@@ -79,7 +79,7 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Sets those, in a group without members.
+    /// Sets the committed offsets of a group, or the start offsets of a share group. The group must have no members.
     pub async fn alter_any_group_offsets(
         &self,
         group: &str,
@@ -91,7 +91,8 @@ impl Admin {
         }
     }
 
-    /// The start offsets of a share group; -1 for a partition that no member has fetched from. Offline partitions are left out.
+    /// Returns the start offsets of a share group, with -1 for a partition that no member has fetched. Offline partitions are
+    /// omitted.
     pub async fn share_group_offsets(
         &self,
         group: &str,
@@ -142,7 +143,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Makes a share group without members forget these topics.
+    /// Deletes a share group's offsets for these topics. The group must have no members.
     pub async fn delete_share_group_offsets(
         &self,
         group: &str,

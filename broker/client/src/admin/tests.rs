@@ -1,4 +1,4 @@
-//! Which of several brokers is asked.
+//! Tests which bootstrap broker the admin client connects to.
 
 use milena_protocol::frames;
 use milena_protocol::messages::ApiVersionsResponse;
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::*;
 
-/// A broker that shakes hands, says nothing more, and closes its first `closing` connections at once.
+/// Starts a fake broker that only responds to the handshake. It closes its first `closing` connections right after that.
 async fn broker(closing: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -28,8 +28,8 @@ async fn shake_hands(stream: &mut TcpStream) {
     let mut frame = vec![0; usize::try_from(size).unwrap()];
     stream.read_exact(&mut frame).await.unwrap();
     let request = frames::parse_request(frame.into()).unwrap();
-    let answer = frames::response_frame(&request, &ApiVersionsResponse::default()).into_bytes().unwrap();
-    stream.write_all(&answer).await.unwrap();
+    let response = frames::response_frame(&request, &ApiVersionsResponse::default()).into_bytes().unwrap();
+    stream.write_all(&response).await.unwrap();
 }
 
 async fn asked(admin: &Admin) -> String {
@@ -55,9 +55,9 @@ async fn a_connection_that_ends_is_followed_by_one_to_the_next_broker() {
 async fn every_broker_has_its_turn_when_one_after_the_other_is_of_no_use() {
     let brokers = [broker(0).await, broker(0).await];
     let admin = Admin::new(brokers.clone(), Options::default());
-    for turn in [0, 1, 0] {
-        assert_eq!(asked(&admin).await, brokers[turn]);
-        assert_eq!(asked(&admin).await, brokers[turn], "as long as it is not given up");
+    for index in [0, 1, 0] {
+        assert_eq!(asked(&admin).await, brokers[index]);
+        assert_eq!(asked(&admin).await, brokers[index], "the connection is reused until move_on");
         admin.move_on().await;
     }
 }

@@ -1,4 +1,4 @@
-//! Topics: create, delete, grow, describe.
+//! Creates, deletes and describes topics, and adds partitions.
 
 use std::collections::BTreeMap;
 
@@ -21,42 +21,42 @@ use crate::{ClientError, Refused};
 pub struct NewTopic {
     /// Its name.
     pub name: String,
-    /// How many partitions; the broker's default if absent.
+    /// The partition count, or `None` for the broker's default.
     pub partitions: Option<i32>,
-    /// How many replicas of each; the broker's default if absent.
+    /// The replication factor, or `None` for the broker's default.
     pub replication_factor: Option<i16>,
     /// Configuration that differs from the defaults.
     pub configs: BTreeMap<String, String>,
 }
 
-/// A topic as the cluster has it.
+/// The metadata of an existing topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicDescription {
     /// Its name.
     pub name: String,
-    /// Tells it from an earlier topic of the same name.
+    /// The topic id, which distinguishes the topic from an earlier one with the same name.
     pub id: TopicId,
-    /// Whether it is one of the cluster's own.
+    /// Whether this is an internal topic.
     pub internal: bool,
-    /// By index, ascending.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionDescription>,
 }
 
 impl TopicDescription {
-    /// The number of replicas of most use to show: that of the first partition.
+    /// Returns the replica count of the first partition, for display.
     pub fn replication_factor(&self) -> usize {
         self.partitions.first().map_or(0, |partition| partition.replicas.len())
     }
 }
 
-/// A partition as the cluster has it.
+/// The metadata of an existing partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartitionDescription {
     /// Its index.
     pub index: PartitionIndex,
-    /// Who leads it, if anybody.
+    /// The leader, if the partition has one.
     pub leader: Option<NodeId>,
-    /// How often it has had a leader.
+    /// The leader epoch, which increases with every leader change.
     pub leader_epoch: LeaderEpoch,
     /// Its replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
@@ -67,7 +67,7 @@ pub struct PartitionDescription {
 }
 
 impl Admin {
-    /// Creates topics, or only checks that it could. Yields the id where the broker tells it.
+    /// Creates topics, or only validates the request. Returns each topic id if the broker reports it.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -86,7 +86,7 @@ impl Admin {
     /// Deletes topics by name.
     pub async fn delete_topics(&self, names: &[String]) -> Result<PerItem<String, ()>, ClientError> {
         let request = DeleteTopicsRequest {
-            // Versions up to 5 have the one field, later ones the other.
+            // Versions up to 5 use `topic_names`. Later versions use `topics`.
             topics: names.iter().map(|name| deletable(name)).collect(),
             topic_names: names.iter().map(|name| text(name)).collect(),
             timeout_ms: change_timeout_ms(),
@@ -99,7 +99,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Raises the number of partitions of each topic to the one given.
+    /// Increases the partition count of each topic to the given total.
     pub async fn create_partitions(
         &self,
         counts: &BTreeMap<String, i32>,
@@ -132,22 +132,22 @@ impl Admin {
         Ok(response.topics.into_iter().map(described).collect())
     }
 
-    /// Describes every topic, the cluster's own included.
+    /// Describes all topics, including internal ones.
     pub async fn list_topics(&self) -> Result<PerItem<String, TopicDescription>, ClientError> {
         let response = self.metadata(None).await?;
         Ok(response.topics.into_iter().map(described).collect())
     }
 
-    /// How many partitions `topic` has. Brokers that create topics by themselves create it.
+    /// Returns the partition count of `topic`. Creates the topic if the broker has auto-creation enabled.
     pub async fn partition_count(&self, topic: &str) -> Result<usize, ClientError> {
         Ok(self.leaders(topic).await?.len())
     }
 
-    /// The leader of each partition of `topic`, by index. Brokers that create topics by themselves create it.
+    /// Returns the leader of each partition of `topic`, by index. Creates the topic if the broker has auto-creation enabled.
     pub(crate) async fn leaders(&self, topic: &str) -> Result<Vec<Option<NodeId>>, ClientError> {
-        let named = MetadataRequestTopic { name: Some(text(topic)), ..MetadataRequestTopic::default() };
+        let requested = MetadataRequestTopic { name: Some(text(topic)), ..MetadataRequestTopic::default() };
         let request = MetadataRequest {
-            topics: Some(vec![named]),
+            topics: Some(vec![requested]),
             allow_auto_topic_creation: true,
             ..MetadataRequest::default()
         };

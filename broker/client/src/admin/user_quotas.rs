@@ -1,4 +1,4 @@
-//! What users may take of each broker (KIP-546).
+//! Per-broker quotas of users (KIP-546).
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,30 @@ use milena_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRe
 use super::{Admin, CHANGES_PER_REQUEST_MAX, PerItem, text};
 use crate::{ClientError, Refused};
 
-/// What a quota holds for, where it holds for a user.
+/// The entity type of user quotas.
 const USER: &str = "user";
-/// The match of a component that takes every name, that of the default not.
+/// The match type that selects all named entities, but not the default entity.
 const ANY_NAME: i8 = 2;
 
 /// The quotas of a user by their keys, such as `producer_byte_rate`.
 pub type Quotas = BTreeMap<String, f64>;
 
 impl Admin {
-    /// The quotas of every user that has some as such, whatever its client ids are.
+    /// Returns the quotas that are set on a user alone, without a client id.
     pub async fn describe_user_quotas(&self) -> Result<BTreeMap<String, Quotas>, ClientError> {
         let component = ComponentData { entity_type: text(USER), match_type: ANY_NAME, r#match: None };
         let request = DescribeClientQuotasRequest { components: vec![component], strict: true };
         let response = self.connection().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
-        let of_user = |entry: EntryData| {
+        let user_quotas = |entry: EntryData| {
             let [EntityData { entity_name: Some(name), .. }] = entry.entity.as_slice() else { return None };
             let values = entry.values.iter().map(|value| (value.key.to_string(), value.value));
             Some((name.to_string(), values.collect()))
         };
-        Ok(response.entries.unwrap_or_default().into_iter().filter_map(of_user).collect())
+        Ok(response.entries.unwrap_or_default().into_iter().filter_map(user_quotas).collect())
     }
 
-    /// Sets the quotas of users, or takes them away where there is no value. Others stay.
+    /// Sets quotas of users. A `None` value removes the quota. Other quotas are unchanged.
     pub async fn alter_user_quotas(
         &self,
         changes: &BTreeMap<String, BTreeMap<String, Option<f64>>>,

@@ -1,4 +1,4 @@
-//! Which versions the broker speaks: the ApiVersions exchange (KIP-35, KIP-511) that opens every connection.
+//! API version negotiation: the ApiVersions exchange (KIP-35, KIP-511) at the start of every connection.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use milena_protocol::{DecodeError, Decoder, ErrorCode, Message, Request, frames}
 use super::Connection;
 use crate::{ClientError, Refused};
 
-/// What a broker said about itself when the connection was opened.
+/// The API versions and features that a broker reported when the connection was opened.
 #[derive(Debug, Clone, Default)]
 pub struct Versions {
     apis: BTreeMap<i16, RangeInclusive<i16>>,
@@ -18,11 +18,11 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The highest version of API `key` that lies in `known` and that the broker speaks.
+    /// Returns the highest version of API `key` that is in `known` and that the broker supports.
     pub fn highest(&self, key: i16, known: RangeInclusive<i16>) -> Option<i16> {
-        let spoken = self.apis.get(&key)?;
-        let highest = *spoken.end().min(known.end());
-        (highest >= *spoken.start().max(known.start())).then_some(highest)
+        let supported = self.apis.get(&key)?;
+        let highest = *supported.end().min(known.end());
+        (highest >= *supported.start().max(known.start())).then_some(highest)
     }
 
     /// The finalized level of a feature such as `metadata.version`.
@@ -48,7 +48,8 @@ impl From<ApiVersionsResponse> for Versions {
     }
 }
 
-/// Asks at the newest version; a broker that does not know it answers in version 0 and names the ones it knows.
+/// Sends ApiVersions at the newest version. An older broker responds in version 0 with the versions that it supports, and the
+/// request is then repeated.
 pub(super) async fn negotiate(connection: &Connection) -> Result<Versions, ClientError> {
     let response = ask(connection, *ApiVersionsRequest::VERSIONS.end()).await?;
     let response = if ErrorCode::from(response.error_code) == ErrorCode::UnsupportedVersion {
@@ -67,11 +68,11 @@ async fn ask(connection: &Connection, version: i16) -> Result<ApiVersionsRespons
         client_software_version: ByteString::from_static(env!("CARGO_PKG_VERSION")),
     };
     let frame = connection.exchange(version, &request).await?;
-    let answered = if error_code(&frame)? == ErrorCode::UnsupportedVersion { 0 } else { version };
-    Ok(frames::decode_response::<ApiVersionsRequest>(frame, answered)?)
+    let response_version = if error_code(&frame)? == ErrorCode::UnsupportedVersion { 0 } else { version };
+    Ok(frames::decode_response::<ApiVersionsRequest>(frame, response_version)?)
 }
 
-/// The error code stands right behind the correlation id in every version.
+/// Reads the error code, which directly follows the correlation id in every version.
 fn error_code(frame: &bytes::Bytes) -> Result<ErrorCode, DecodeError> {
     let mut decoder = Decoder::new(frame.clone());
     decoder.i32()?;

@@ -1,4 +1,4 @@
-//! The connection against a peer that says what each test scripts, on a real socket.
+//! Tests the connection against a scripted peer on a real socket.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn metadata_of(node: i32) -> MetadataResponse {
     MetadataResponse { controller_id: node, ..Default::default() }
 }
 
-/// Dials a listener whose first connection `script` serves.
+/// Starts a listener that serves its first connection with `script`, and connects to it.
 async fn dial_script<F, S>(options: Options, script: S) -> Result<Connection, ClientError>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -92,11 +92,11 @@ async fn requests_go_out_at_the_highest_common_version() {
 async fn older_broker_is_asked_for_its_versions_again() {
     let connection = dial_script(Options::default(), |mut peer| async move {
         let newest = peer.next().await.unwrap();
-        let refused = ApiVersionsResponse {
+        let rejection = ApiVersionsResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
             ..versions(newest.key, 0..=1)
         };
-        peer.answer(&RequestFrame { version: 0, ..newest }, &refused).await;
+        peer.answer(&RequestFrame { version: 0, ..newest }, &rejection).await;
         let second = peer.next().await.unwrap();
         assert_eq!(second.version, 1);
         peer.answer(&second, &versions(3, 0..=1)).await;
@@ -179,7 +179,7 @@ async fn requests_beyond_the_bound_wait_for_answers() {
         for node in 1..=2 {
             let request = peer.next().await.unwrap();
             let early = tokio::time::timeout(Duration::from_millis(50), peer.next()).await;
-            assert!(early.is_err(), "a second request came before the first answer");
+            assert!(early.is_err(), "a second request came before the first response");
             peer.answer(&request, &metadata_of(node)).await;
         }
     })

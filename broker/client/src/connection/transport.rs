@@ -1,4 +1,4 @@
-//! The task behind a connection: frames out, frames in, each answer to the call that waits longest.
+//! The I/O task of a connection. It writes request frames and passes each response to the oldest pending call.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,26 +11,26 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::End;
 
-/// Room made for an answer at a time, in bytes, if the one before was no larger: answers of one connection are alike, so
-/// that most of them arrive in a buffer that need not grow.
+/// Minimum number of bytes to reserve at a time for a response. If the previous response was larger, its size is used instead.
+/// Responses on one connection have similar sizes, so most fit without reallocation.
 const READ_CHUNK_BYTES: usize = 16 * 1024;
 
 /// A request to write.
 pub(super) struct Call {
     pub(super) frame: Vec<Segment>,
-    /// `None` for one that gets no answer.
+    /// `None` if the request has no response.
     pub(super) reply: Option<Reply>,
 }
 
-/// Who waits for its answer.
+/// A call that is waiting for its response.
 pub(super) struct Reply {
     pub(super) correlation_id: i32,
     pub(super) answer: oneshot::Sender<Bytes>,
-    /// Held until the answer is in, even if the caller has given up: the request is in flight all the same.
+    /// Held until the response arrives, even if the caller has cancelled, because the request is still in flight.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
-/// Calls whose requests went out, the oldest first. Bounded by the permits.
+/// Calls whose requests were sent, oldest first. The in-flight permits limit its length.
 #[derive(Default)]
 struct Waiting(Mutex<VecDeque<Reply>>);
 
@@ -44,7 +44,7 @@ impl Waiting {
     }
 }
 
-/// Runs until the last handle is dropped, the peer closes, or something is wrong; dropped calls see the end.
+/// Runs until the last handle is dropped, the peer closes the connection, or an error occurs. Pending calls then fail.
 pub(super) async fn run(
     (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     mut queue: mpsc::Receiver<Call>,
@@ -53,16 +53,16 @@ pub(super) async fn run(
 ) {
     let waiting = Waiting::default();
     let reason = tokio::select! {
-        () = end.wanted.notified() => "asked to".to_owned(),
-        result = write(writer, &mut queue, &waiting) => describe(result, "no handle is left"),
+        () = end.wanted.notified() => "close was requested".to_owned(),
+        result = write(writer, &mut queue, &waiting) => describe(result, "all handles were dropped"),
         result = read(reader, &waiting, response_bytes_max) => describe(result, "the peer closed it"),
     };
-    // The reason stands before the waiting calls learn of the end.
+    // Record the reason before the pending calls are dropped, so that their callers can read it.
     end.finish(reason);
 }
 
-fn describe(result: io::Result<()>, orderly: &str) -> String {
-    result.map_or_else(|error| error.to_string(), |()| orderly.to_owned())
+fn describe(result: io::Result<()>, clean_reason: &str) -> String {
+    result.map_or_else(|error| error.to_string(), |()| clean_reason.to_owned())
 }
 
 async fn write(
@@ -77,7 +77,7 @@ async fn write(
         for segment in frame {
             writer.write_all(&segment.into_bytes()?).await?;
         }
-        // TLS may hold the end of it back.
+        // TLS may buffer the last bytes.
         writer.flush().await?;
     }
     Ok(())
@@ -89,26 +89,26 @@ async fn read(
     response_bytes_max: usize,
 ) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
-    let mut room = READ_CHUNK_BYTES;
-    while let Some(frame) = read_frame(&mut reader, response_bytes_max, room).await? {
-        room = frame.len().max(READ_CHUNK_BYTES);
+    let mut chunk_bytes = READ_CHUNK_BYTES;
+    while let Some(frame) = read_frame(&mut reader, response_bytes_max, chunk_bytes).await? {
+        chunk_bytes = frame.len().max(READ_CHUNK_BYTES);
         let correlation_id = frames::correlation_id(&frame).map_err(invalid)?;
-        let reply = waiting.pop().ok_or_else(|| invalid("an answer that nobody asked for"))?;
+        let reply = waiting.pop().ok_or_else(|| invalid("received a response without a pending request"))?;
         if reply.correlation_id != correlation_id {
-            return Err(invalid(format!("answer {correlation_id} in place of {}", reply.correlation_id)));
+            return Err(invalid(format!("received correlation id {correlation_id}, expected {}", reply.correlation_id)));
         }
-        // A caller that gave up is no reason to stop.
+        // The caller may have cancelled, which is not an error.
         reply.answer.send(frame).ok();
     }
     Ok(())
 }
 
-/// None at an orderly end between frames. Memory grows with what arrives, not with what was announced: by `room` bytes, or
-/// to twice what is there.
+/// Reads one frame. Returns `None` on EOF between frames. The buffer grows with the bytes received, not with the announced size:
+/// each step adds `chunk_bytes` or doubles the buffer, whichever is more.
 async fn read_frame(
     reader: &mut BufReader<impl AsyncRead + Unpin>,
     response_bytes_max: usize,
-    room: usize,
+    chunk_bytes: usize,
 ) -> io::Result<Option<Bytes>> {
     let size = match reader.read_i32().await {
         Ok(size) => size,
@@ -116,12 +116,12 @@ async fn read_frame(
         Err(error) => return Err(error),
     };
     let size = usize::try_from(size).ok().filter(|size| *size <= response_bytes_max);
-    let size = size.ok_or_else(|| invalid("an answer of impossible size"))?;
+    let size = size.ok_or_else(|| invalid("the response size is negative or exceeds the limit"))?;
     let mut frame = BytesMut::new();
     let mut rest = reader.take(size as u64);
     while frame.len() < size {
         if frame.len() == frame.capacity() {
-            frame.reserve((size - frame.len()).min(room.max(frame.len())));
+            frame.reserve((size - frame.len()).min(chunk_bytes.max(frame.len())));
         }
         if rest.read_buf(&mut frame).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -1,7 +1,7 @@
-//! The assignor `range`, which every client has: per topic, each member gets a run of partitions.
+//! The `range` assignor, which every client supports. For each topic, each member gets a contiguous range of partitions.
 //!
-//! Members are in the order of their instance ids, then of their member ids. The first ones get one partition more where
-//! the number does not divide.
+//! Members are sorted by instance id, then by member id. If the partitions do not divide evenly, the first members get one extra
+//! partition.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) struct Subscriber {
 /// Partitions by topic.
 pub(super) type Assignment = BTreeMap<ByteString, Vec<i32>>;
 
-/// The partitions of each member. `counts` has the number of partitions of every topic that exists.
+/// Returns the assignment of each member. `counts` holds the partition count of every existing topic.
 pub(super) fn range(
     mut members: Vec<Subscriber>,
     counts: &BTreeMap<ByteString, i32>,
@@ -34,8 +34,8 @@ pub(super) fn range(
         let readers: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
         let Ok(number) = i32::try_from(readers.len()) else { continue };
         let mut next = 0;
-        for (place, reader) in (0..).zip(readers) {
-            let end = next + count / number + i32::from(place < count % number);
+        for (index, reader) in (0..).zip(readers) {
+            let end = next + count / number + i32::from(index < count % number);
             if let Some(assignment) = assignments.get_mut(&reader.member).filter(|_| end > next) {
                 assignment.insert(topic.clone(), (next..end).collect());
             }
@@ -63,15 +63,15 @@ mod tests {
         ];
         let counts = [("t".into(), 5), ("u".into(), 1)].into();
         let assigned = range(members, &counts);
-        let of = |member: &str| {
+        let partitions_of = |member: &str| {
             let assignment = &assigned[&ByteString::from(member)];
             assignment
                 .iter()
                 .map(|(topic, partitions)| (topic.to_string(), partitions.clone()))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(of("c"), [("t".to_owned(), vec![0, 1])]);
-        assert_eq!(of("a"), [("t".to_owned(), vec![2, 3]), ("u".to_owned(), vec![0])]);
-        assert_eq!(of("b"), [("t".to_owned(), vec![4])]);
+        assert_eq!(partitions_of("c"), [("t".to_owned(), vec![0, 1])]);
+        assert_eq!(partitions_of("a"), [("t".to_owned(), vec![2, 3]), ("u".to_owned(), vec![0])]);
+        assert_eq!(partitions_of("b"), [("t".to_owned(), vec![4])]);
     }
 }

@@ -1,4 +1,4 @@
-//! The records in what a leader returned of a partition.
+//! Decodes the records of one partition in a fetch response.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,14 +10,14 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{ClientError, Refused};
 
-/// What a batch says of its records.
+/// Batch header fields that apply to each record of the batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Origin {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) is_append_time: bool,
 }
 
-/// The records from `offset` on, and the offset behind them.
+/// Returns the next fetch offset, and the records at or after `offset`.
 pub(super) fn read(
     data: PartitionData,
     offset: Offset,
@@ -41,7 +41,7 @@ pub(super) fn read(
     Ok((next, records))
 }
 
-/// The batches whose records consumers see, and the offset behind all batches.
+/// Returns the offset after the last batch, and the batches that are visible to consumers.
 pub(crate) fn shown(
     data: PartitionData,
     offset: Offset,
@@ -49,28 +49,28 @@ pub(crate) fn shown(
 ) -> Result<(Offset, Vec<RecordBatch>), ClientError> {
     let mut aborted = Aborted::new(data.aborted_transactions.filter(|_| read_committed).unwrap_or_default());
     let bytes = data.records.unwrap_or_default().into_bytes().map_err(|error| corrupt(error.to_string()))?;
-    let (mut next, mut shown) = (offset, Vec::new());
+    let (mut next, mut visible) = (offset, Vec::new());
     for batch in batches(bytes) {
         let batch = match batch {
             Ok(batch) => batch,
-            // The leader cuts the last batch off where there is no more room.
+            // The leader truncates the last batch when the response reaches its size limit.
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => return Err(corrupt(error.to_string())),
         };
         batch.check_crc().map_err(|error| corrupt(error.to_string()))?;
         next = next.max(batch.header().next_offset());
         if aborted.is_shown(&batch)? {
-            shown.push(batch);
+            visible.push(batch);
         }
     }
-    Ok((next, shown))
+    Ok((next, visible))
 }
 
 fn corrupt(reason: String) -> ClientError {
     Refused { code: ErrorCode::CorruptMessage, message: Some(reason) }.into()
 }
 
-/// Transactions that were aborted, and the producers inside one.
+/// Tracks the aborted transactions still to come, and the producers that are currently inside one.
 struct Aborted {
     ahead: VecDeque<AbortedTransaction>,
     open: BTreeSet<i64>,
@@ -82,7 +82,7 @@ impl Aborted {
         Self { ahead: transactions.into(), open: BTreeSet::new() }
     }
 
-    /// Whether consumers see the records of the next batch.
+    /// Returns whether the batch is visible to consumers. Call it for every batch, in offset order.
     fn is_shown(&mut self, batch: &RecordBatch) -> Result<bool, ClientError> {
         let header = batch.header();
         while self.ahead.front().is_some_and(|next| next.first_offset <= header.last_offset().0) {

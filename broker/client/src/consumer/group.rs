@@ -1,8 +1,8 @@
-//! A consumer that shares topics with the other members of its group, by Kafka's classic protocol.
+//! A group consumer that uses Kafka's classic group protocol.
 //!
-//! [`GroupConsumer::poll`] does everything: it joins, answers a rebalance, sends heartbeats and commits. A member that is not
-//! polled for `session_timeout` is taken for dead. Offsets are committed for records that an earlier poll returned, so that a
-//! record is read again rather than lost.
+//! [`GroupConsumer::poll`] does all the work: it joins the group, handles rebalances, sends heartbeats and commits offsets. The
+//! coordinator removes a member that is not polled within `session_timeout`. Offsets are committed only for records that an
+//! earlier poll returned, so a failure can repeat a record but cannot lose it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,28 +30,28 @@ use crate::{Admin, ClientError, Connection, Refused};
 
 /// The protocol type of consumers.
 const PROTOCOL_TYPE: ByteString = ByteString::from_static("consumer");
-/// The assignor that members agree on.
+/// The name of the only supported assignor.
 const RANGE: ByteString = ByteString::from_static("range");
-/// Topics that match a pattern are looked for again after this time.
+/// How often a pattern subscription refreshes its list of matching topics.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How a member behaves; the defaults are those of Kafka's Java client.
+/// Group membership settings. The defaults are those of Kafka's Java client.
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
-    /// The group.
+    /// The group id.
     pub group: String,
-    /// A name that survives a restart (KIP-345).
+    /// The group instance id, for static membership (KIP-345).
     pub instance: Option<String>,
-    /// After this silence the group goes on without the member.
+    /// The coordinator removes the member after this time without a heartbeat.
     pub session_timeout: Duration,
     /// How long the group waits for the member in a rebalance.
     pub rebalance_timeout: Duration,
-    /// Pause between two commits; `None` where only [`GroupConsumer::commit`] commits.
+    /// The auto-commit interval. With `None`, only [`GroupConsumer::commit`] commits.
     pub commit_interval: Option<Duration>,
 }
 
 impl GroupOptions {
-    /// The defaults for a group.
+    /// Returns the default settings for `group`.
     pub fn new(group: impl Into<String>) -> Self {
         Self {
             group: group.into(),
@@ -65,9 +65,9 @@ impl GroupOptions {
 
 /// The topics that a member reads.
 pub enum Subscription {
-    /// These.
+    /// A fixed list of topics.
     Topics(Vec<String>),
-    /// Every one whose name this function accepts.
+    /// All topics whose name this function accepts.
     Matching(Box<dyn Fn(&str) -> bool + Send + Sync>),
 }
 
@@ -80,13 +80,13 @@ impl fmt::Debug for Subscription {
     }
 }
 
-/// A membership, from one rebalance to the next.
+/// The member's state in the current group generation.
 struct Membership {
     generation: i32,
     heartbeat_at: Instant,
 }
 
-/// Reads topics as a member of a group; see the module.
+/// A consumer that reads topics as a member of a classic group.
 pub struct GroupConsumer {
     admin: Arc<Admin>,
     consumer: Consumer,
@@ -95,18 +95,18 @@ pub struct GroupConsumer {
     subscription: Subscription,
     topics: Vec<String>,
     search_at: Instant,
-    /// A connection of its own: a rebalance holds up the answers behind it.
+    /// A dedicated connection, because a pending JoinGroup delays all later responses on the same connection.
     coordinator: Option<Connection>,
     member: ByteString,
     membership: Option<Membership>,
-    /// The offsets behind everything that was returned, and before the last poll.
+    /// The next offsets after the records that were returned before the latest poll. These are safe to commit.
     finished: BTreeMap<TopicPartition, i64>,
     committed: BTreeMap<TopicPartition, i64>,
     commit_at: Instant,
 }
 
 impl GroupConsumer {
-    /// A member to be; the first poll joins.
+    /// Creates the consumer. It joins the group on the first poll.
     pub fn new(
         admin: Arc<Admin>,
         subscription: Subscription,
@@ -130,12 +130,13 @@ impl GroupConsumer {
         }
     }
 
-    /// The next records, as soon as there are some; none after `patience`. What the last call returned counts as done.
+    /// Returns the next records as soon as any are available, or an empty list after the timeout. The records of the previous
+    /// call now count as processed.
     ///
     /// # Errors
-    /// What does not pass by itself, such as a group of another kind.
-    pub async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
-        let end = Instant::now() + patience;
+    /// Returns errors that are not retriable, such as a group of another type.
+    pub async fn poll(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
+        let end = Instant::now() + max_wait;
         self.finished = self.offsets();
         loop {
             if let Err(error) = self.keep_membership().await {
@@ -156,14 +157,14 @@ impl GroupConsumer {
         }
     }
 
-    /// Commits what was returned before the last poll.
+    /// Commits the offsets of the records that were returned before the latest poll.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        let news =
+        let has_changed =
             |(partition, offset): &(&TopicPartition, &i64)| self.committed.get(*partition) != Some(offset);
         let offsets: BTreeMap<_, _> = self
             .finished
             .iter()
-            .filter(news)
+            .filter(has_changed)
             .map(|(partition, offset)| (partition.clone(), *offset))
             .collect();
         let Some(membership) = self.membership.as_ref().filter(|_| !offsets.is_empty()) else {
@@ -181,7 +182,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Commits everything that was returned and leaves the group, so that it need not wait for the member.
+    /// Commits the offsets of all returned records and leaves the group, so that the group does not wait for this member.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.finished = self.offsets();
         let committed = match self.options.commit_interval {
@@ -200,7 +201,7 @@ impl GroupConsumer {
         committed
     }
 
-    /// Reads a partition on from `offset`, if it is this member's.
+    /// Moves the position of `partition` to `offset`, if the partition is assigned to this member.
     pub fn seek(&mut self, partition: TopicPartition, offset: Offset) {
         self.consumer.seek(partition, offset);
     }
@@ -225,7 +226,7 @@ impl GroupConsumer {
         self.consumer.offsets().into_iter().map(|(partition, offset)| (partition, offset.0)).collect()
     }
 
-    /// Joins where the member is in no generation; else sends what is due.
+    /// Joins the group if necessary. Otherwise sends the commit and the heartbeat when they are due.
     async fn keep_membership(&mut self) -> Result<(), ClientError> {
         let now = Instant::now();
         if matches!(self.subscription, Subscription::Matching(_)) && self.search_at <= now {
@@ -259,12 +260,12 @@ impl GroupConsumer {
         Ok(Refused::check(response.error_code, None)?)
     }
 
-    /// The member joins again, unless that is of no use.
+    /// Resets the membership, so that the member rejoins. Returns the error if it is not retriable.
     fn lose_membership(&mut self, error: ClientError) -> Result<(), ClientError> {
         use ErrorCode::{IllegalGeneration, RebalanceInProgress, UnknownMemberId};
         self.membership = None;
         let code = match &error {
-            ClientError::Refused(refused) => refused.code,
+            ClientError::Refused(rejection) => rejection.code,
             _ => ErrorCode::None,
         };
         if code == UnknownMemberId {
@@ -277,7 +278,7 @@ impl GroupConsumer {
         if error.may_pass() { Ok(()) } else { Err(error) }
     }
 
-    /// Commits before partitions go to other members.
+    /// Prepares to rejoin: commits offsets before the partitions are reassigned, and resets the membership.
     async fn rejoin(&mut self) {
         if self.options.commit_interval.is_some() {
             // Without the commit the next owner reads these records again.
@@ -302,7 +303,7 @@ impl GroupConsumer {
         }
         let coordinator = self.coordinator().await?;
         let joined = match self.ask_to_join(&coordinator).await? {
-            // A new member is told its id first (KIP-394).
+            // The first response only gives a new member its id (KIP-394).
             response if response.error_code == ErrorCode::MemberIdRequired.code() => {
                 self.member = response.member_id;
                 self.ask_to_join(&coordinator).await?
@@ -353,11 +354,11 @@ impl GroupConsumer {
             protocols: vec![protocol],
             reason: None,
         };
-        // The coordinator answers when all members are there.
+        // The coordinator responds only after all members have joined.
         coordinator.send_within(self.options.rebalance_timeout + self.options.session_timeout, &request).await
     }
 
-    /// As leader of the group: which member gets which partitions.
+    /// Computes the assignment of every member. Only the group leader calls this.
     async fn assign(
         &mut self,
         members: Vec<JoinGroupResponseMember>,
@@ -395,7 +396,7 @@ impl GroupConsumer {
         Ok(assignments.collect())
     }
 
-    /// Reads on from the committed offsets.
+    /// Applies the assignment, starting each partition at its committed offset.
     async fn begin(
         &mut self,
         coordinator: &Connection,

@@ -1,4 +1,4 @@
-//! A member of a share group (KIP-932) that reads one topic. It sends its heartbeats when it is polled.
+//! A share group consumer (KIP-932) that reads one topic. It sends heartbeats during `poll`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,32 +20,32 @@ use super::{ConsumerRecord, batches};
 use crate::topics::Topics;
 use crate::{Admin, ClientError, Refused};
 
-/// How long a leader waits for records, and the pause of a poll that has no leader to ask.
+/// How long a leader waits for records. Also the pause after a poll that failed or found no leader.
 const WAIT: Duration = Duration::from_millis(200);
-/// The epoch that leaves a group, and the epoch that closes a session.
+/// The epoch value that leaves a group or closes a share session.
 const LAST_EPOCH: i32 = -1;
-/// The acquire mode that asks for an exact number of records.
+/// The acquire mode in which `max_records` is a strict limit.
 const RECORD_LIMIT: i8 = 1;
 
-/// What becomes of a record.
+/// How a consumer acknowledges a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcknowledgeType {
-    /// It is done.
+    /// The record was processed.
     Accept = 1,
-    /// It is delivered again.
+    /// The record should be delivered again.
     Release = 2,
-    /// It is given up.
+    /// The record cannot be processed and should not be delivered again.
     Reject = 3,
 }
 
-/// Records of one partition that the member holds.
+/// The records of one partition that the member has acquired.
 #[derive(Debug)]
 pub struct Acquired {
-    /// In the order of their offsets.
+    /// The records, in offset order.
     pub records: Vec<ConsumerRecord>,
     leader: NodeId,
     partition: i32,
-    /// Acquired offsets that compaction has left without a record.
+    /// Acquired offsets whose records were removed by compaction.
     gaps: Vec<AcknowledgementBatch>,
 }
 
@@ -62,12 +62,12 @@ impl Session {
     }
 }
 
-/// See the file.
+/// A member of a share group that reads one topic.
 pub struct ShareConsumer {
     admin: Arc<Admin>,
     topics: Topics,
     topic: ByteString,
-    /// The next heartbeat.
+    /// The next heartbeat request to send.
     membership: ShareGroupHeartbeatRequest,
     heartbeat_at: Instant,
     topic_id: Uuid,
@@ -76,7 +76,7 @@ pub struct ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// `member` is random.
+    /// Creates the consumer. `member` is the member id and should be random.
     pub fn new(admin: Arc<Admin>, group: &str, member: Uuid, topic: &str) -> Self {
         let membership = ShareGroupHeartbeatRequest {
             group_id: group.into(),
@@ -96,7 +96,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Asks each leader once for up to `records_max` records. A failure that may pass returns none.
+    /// Fetches up to `records_max` records from each leader. A fetch that fails with a retriable error returns no records.
     pub async fn poll(&mut self, records_max: i32) -> Result<Vec<Acquired>, ClientError> {
         let requests = passing(self.plan(records_max).await)?.unwrap_or_default();
         let admin = &self.admin;
@@ -129,17 +129,17 @@ impl ShareConsumer {
         if Instant::now() >= self.heartbeat_at {
             self.heartbeat().await?;
         }
-        let mut led: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
         for &index in &self.assigned {
             match self.topics.leader(&self.topic, PartitionIndex(index)).await? {
-                Some(leader) => led.entry(leader).or_default().push(index),
+                Some(leader) => by_leader.entry(leader).or_default().push(index),
                 None => self.topics.forget(&self.topic),
             }
         }
-        let requests = led.into_iter().map(|(leader, indexes)| {
+        let requests = by_leader.into_iter().map(|(leader, indexes)| {
             let (session, topic_id) = (self.sessions.entry(leader).or_default(), self.topic_id);
-            let mut forgotten = std::mem::replace(&mut session.partitions, indexes.clone());
-            forgotten.retain(|index| !indexes.contains(index));
+            let mut removed = std::mem::replace(&mut session.partitions, indexes.clone());
+            removed.retain(|index| !indexes.contains(index));
             let partitions = indexes
                 .into_iter()
                 .map(|partition_index| FetchPartition { partition_index, ..Default::default() });
@@ -153,7 +153,7 @@ impl ShareConsumer {
                 batch_size: max_records,
                 share_acquire_mode: RECORD_LIMIT,
                 topics: vec![FetchTopic { topic_id, partitions: partitions.collect() }],
-                forgotten_topics_data: vec![ForgottenTopic { topic_id, partitions: forgotten }],
+                forgotten_topics_data: vec![ForgottenTopic { topic_id, partitions: removed }],
                 ..Default::default()
             };
             (leader, request)
@@ -210,7 +210,7 @@ impl ShareConsumer {
         Ok(Acquired { records, leader, partition: data.partition_index, gaps })
     }
 
-    /// Acknowledges the first records of `acquired`, one for each type. After a failure they may be delivered again.
+    /// Acknowledges the first records of `acquired`, one record per entry of `types`. After an error they may be delivered again.
     pub async fn acknowledge(
         &mut self,
         acquired: &Acquired,
@@ -264,7 +264,7 @@ fn acknowledgement(first_offset: i64, last_offset: i64, kind: i8) -> Acknowledge
     AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![kind] }
 }
 
-/// `None` for a failure that may pass.
+/// Maps a retriable error to `Ok(None)`.
 fn passing<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match result {
         Err(error) if error.may_pass() => Ok(None),

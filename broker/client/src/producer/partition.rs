@@ -13,10 +13,10 @@ use super::{Acks, Delivered, Queued, Shared};
 use crate::retry::PAUSE;
 use crate::{ClientError, Refused};
 
-/// The newest version that names topics instead of their ids.
+/// The newest Produce version that identifies topics by name instead of by id.
 const VERSION_MAX: i16 = 12;
 
-/// By what the leader recognises a batch that is sent again.
+/// The producer id, epoch and sequence that the leader uses to detect duplicate batches.
 #[derive(Debug, Clone, Copy)]
 struct Identity {
     id: ProducerId,
@@ -51,7 +51,7 @@ impl Sender {
         }
     }
 
-    /// The records of the next batch.
+    /// Collects the records of the next batch.
     async fn collect(&mut self) -> Option<Vec<Queued>> {
         let first = match self.next.take() {
             Some(record) => record,
@@ -84,7 +84,7 @@ impl Sender {
         Some(batch)
     }
 
-    /// Delivers a batch, in parts where it is too large, and says what became of each record.
+    /// Delivers a batch, splitting it if it is too large, and reports the result of each record.
     async fn deliver(&mut self, batch: Vec<Queued>) {
         let mut parts = vec![batch];
         while let Some(mut batch) = parts.pop() {
@@ -95,14 +95,14 @@ impl Sender {
                         queued.outcome.send(Ok(Delivered { partition: self.index, offset })).ok();
                     }
                 }
-                Err(ClientError::Refused(refused))
-                    if refused.code == ErrorCode::MessageTooLarge && batch.len() > 1 =>
+                Err(ClientError::Refused(rejection))
+                    if rejection.code == ErrorCode::MessageTooLarge && batch.len() > 1 =>
                 {
                     let second = batch.split_off(batch.len() / 2);
                     parts.extend([second, batch]);
                 }
                 Err(error) => {
-                    // The leader may have it or not: what follows cannot continue its sequence.
+                    // The leader may or may not have the batch, so later batches cannot continue this sequence.
                     self.identity = None;
                     batch.into_iter().for_each(|queued| drop(queued.outcome.send(Err(error.clone()))));
                 }
@@ -110,7 +110,7 @@ impl Sender {
         }
     }
 
-    /// Sends until the leader has the batch; yields the offset of its first record.
+    /// Sends the batch, retrying until the delivery timeout. Returns the offset of its first record.
     async fn send(&mut self, batch: &[Queued]) -> Result<Option<Offset>, ClientError> {
         let end = batch[0].since + self.shared.options.delivery_timeout;
         loop {
@@ -131,7 +131,7 @@ impl Sender {
         let ClientError::Refused(Refused { code, .. }) = failure else { return failure.may_pass() };
         let is_unknown = [InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId].contains(code);
         if is_unknown {
-            // The leader refused the batch and does not have it: it may come again as that of a new producer.
+            // The leader did not append the batch, so it is safe to resend it with a new producer id.
             self.identity = None;
         }
         is_unknown || failure.may_pass()

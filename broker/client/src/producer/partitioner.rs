@@ -1,6 +1,6 @@
-//! Which partition a record goes to.
+//! Chooses the partition of a record.
 //!
-//! | client | with a key | without |
+//! | client | with a key | without a key |
 //! |---|---|---|
 //! | Java | murmur2 of the key | one partition for a batch, then another |
 //! | librdkafka | CRC-32 of the key, if it is not empty | the same |
@@ -12,17 +12,17 @@ use milena_protocol::{NodeId, PartitionIndex};
 
 use super::ProducerRecord;
 
-/// Whose rule assigns keys to partitions. Producers of one topic should have the same.
+/// The algorithm that maps keys to partitions. All producers of a topic should use the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Partitioner {
-    /// Kafka's Java client's, and that of most other clients.
+    /// The algorithm of Kafka's Java client and most other clients.
     Java,
     /// The default of librdkafka.
     Librdkafka,
 }
 
 impl Partitioner {
-    /// The partition of the record's key; `None` where any will do.
+    /// Returns the partition for the record's key, or `None` if any partition may be used.
     pub fn partition(self, record: &ProducerRecord, partitions: usize) -> Option<PartitionIndex> {
         let key = record.key.as_deref()?;
         let hash = match self {
@@ -35,7 +35,7 @@ impl Partitioner {
     }
 }
 
-/// The present partition of each topic for records without a key, and the bytes that it was given.
+/// For records without a key: the current partition of each topic, and the bytes sent to it so far.
 #[derive(Debug, Default)]
 pub(super) struct Sticky(HashMap<String, (PartitionIndex, usize)>);
 
@@ -46,10 +46,10 @@ impl Sticky {
         leaders: &[Option<NodeId>],
         (size_bytes, batch_bytes): (usize, usize),
     ) -> PartitionIndex {
-        if let Some((partition, given)) = self.0.get_mut(topic)
-            && *given + size_bytes <= batch_bytes
+        if let Some((partition, used_bytes)) = self.0.get_mut(topic)
+            && *used_bytes + size_bytes <= batch_bytes
         {
-            *given += size_bytes;
+            *used_bytes += size_bytes;
             return *partition;
         }
         let chosen = PartitionIndex(any(leaders));
@@ -58,14 +58,14 @@ impl Sticky {
     }
 }
 
-/// Any partition with a leader; any at all where none has one.
+/// Returns a random partition that has a leader, or any random partition if none has a leader.
 fn any(leaders: &[Option<NodeId>]) -> i32 {
-    let led: Vec<_> =
+    let available: Vec<_> =
         (0..).zip(leaders).filter(|(_, leader)| leader.is_some()).map(|(index, _)| index).collect();
     let random = usize::try_from(RandomState::new().hash_one(()) >> 1).unwrap_or_default();
-    match led.as_slice() {
+    match available.as_slice() {
         [] => i32::try_from(random % leaders.len().max(1)).unwrap_or_default(),
-        led => led[random % led.len()],
+        available => available[random % available.len()],
     }
 }
 
@@ -90,7 +90,7 @@ fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// CRC-32 as zlib has it.
+/// CRC-32, as in zlib.
 fn crc32(bytes: &[u8]) -> u32 {
     let step = |crc: u32, byte: &u8| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0xedb8_8320 & (crc & 1).wrapping_neg()))

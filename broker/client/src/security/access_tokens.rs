@@ -1,5 +1,5 @@
-//! Where a client gets the access tokens that it shows: a file, or the identity provider, which issues them for the client's own
-//! credentials (RFC 6749, section 4.4).
+//! Obtains a client's access tokens, either from a file or from the identity provider with the client credentials grant (RFC
+//! 6749, section 4.4).
 //!
 //! Source: `OAuthBearerLoginCallbackHandler` and `ClientCredentialsJwtRetriever` of Apache Kafka.
 
@@ -14,23 +14,23 @@ use tokio::time::Instant;
 use super::http::{Endpoint, NoDocument, Place};
 use super::{Lookup, SecurityError, bearer, jaas, jwt};
 
-/// The share of a token's lifetime for which it is shown.
+/// The fraction of a token's lifetime for which the token is reused.
 const LIFETIME_SHARE: f64 = 0.8;
-/// No token is shown for longer than its share of this.
+/// Longer token lifetimes are capped at this value before the fraction is applied.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// How options begin that go with the token as pairs of their own.
+/// Prefix of the JAAS options that are sent as SASL extensions.
 const EXTENSION: &str = "extension_";
-/// Ways to get tokens that Apache Kafka has, and that are not built.
+/// Config keys of Apache Kafka's token retrieval methods that are not implemented.
 const UNBUILT: [&str; 2] = ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
 
-/// A way to get access tokens; clones share it.
+/// A source of access tokens. Clones share it.
 #[derive(Clone)]
 pub(super) struct AccessTokens(Arc<Inner>);
 
 struct Inner {
     origin: Origin,
     extensions: Vec<(String, String)>,
-    /// The last token, and until when it is shown.
+    /// The cached token and the time until which it is reused.
     fetched: Mutex<Option<(String, Instant)>>,
 }
 
@@ -47,7 +47,7 @@ impl fmt::Debug for AccessTokens {
 }
 
 impl AccessTokens {
-    /// One token, which is never renewed.
+    /// Creates a source with one fixed token that is never renewed.
     pub(super) fn given(token: String) -> Self {
         Self(Arc::new(Inner {
             origin: Origin::Given(token),
@@ -59,31 +59,31 @@ impl AccessTokens {
     /// Reads the `sasl.oauthbearer.*` keys of a client, and the options of its login module.
     pub(super) fn read(key: Lookup<'_>, module: Option<&jaas::Module>) -> Result<Self, SecurityError> {
         let option = |name: &str| module.and_then(|module| module.options.get(name)).cloned();
-        let given = |name: &str, older: &str| {
+        let optional = |name: &str, older: &str| {
             let value = key(name).or_else(|| option(older)).map(|value| value.trim().to_owned());
             value.filter(|value| !value.is_empty())
         };
-        let needed = |name: &str, older: &str| {
-            given(name, older).ok_or_else(|| SecurityError(format!("{name} is needed for OAUTHBEARER")))
+        let required = |name: &str, older: &str| {
+            optional(name, older).ok_or_else(|| SecurityError(format!("{name} is required for OAUTHBEARER")))
         };
         if let Some(name) = UNBUILT.iter().find(|name| key(name).is_some()) {
-            return Err(SecurityError(format!("{name} is not built: use a client secret")));
+            return Err(SecurityError(format!("{name} is not supported: use a client secret")));
         }
-        let place = Place::new(&needed("sasl.oauthbearer.token.endpoint.url", "")?, &option);
-        let place =
-            place.map_err(|error| SecurityError(format!("sasl.oauthbearer.token.endpoint.url: {error}")))?;
-        let origin = match place {
-            Place::File(_) => Origin::File(place),
+        let location = Place::new(&required("sasl.oauthbearer.token.endpoint.url", "")?, &option);
+        let location =
+            location.map_err(|error| SecurityError(format!("sasl.oauthbearer.token.endpoint.url: {error}")))?;
+        let origin = match location {
+            Place::File(_) => Origin::File(location),
             Place::Server(endpoint) => {
                 let mut client = [
-                    needed("sasl.oauthbearer.client.credentials.client.id", "clientId")?,
-                    needed("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?,
+                    required("sasl.oauthbearer.client.credentials.client.id", "clientId")?,
+                    required("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?,
                 ];
                 if key("sasl.oauthbearer.header.urlencode").is_some_and(|it| it.trim() == "true") {
                     client = client.map(|text| byte_serialize(text.as_bytes()).collect());
                 }
                 let mut form = "grant_type=client_credentials".to_owned();
-                if let Some(scope) = given("sasl.oauthbearer.scope", "scope") {
+                if let Some(scope) = optional("sasl.oauthbearer.scope", "scope") {
                     form.push_str("&scope=");
                     form.extend(byte_serialize(scope.as_bytes()));
                 }
@@ -97,12 +97,12 @@ impl AccessTokens {
         Ok(Self(Arc::new(Inner { origin, extensions, fetched: Mutex::default() })))
     }
 
-    /// The first message of a login.
+    /// Returns the client's first SASL message.
     pub(super) async fn message(&self) -> Result<String, NoDocument> {
         let token = self.token().await?;
         let extensions = self.0.extensions.iter().map(|(name, value)| (&**name, &**value));
         bearer::first_message(&token, extensions).ok_or_else(|| NoDocument {
-            reason: "the token, or an option that begins with extension_, has letters that it must not"
+            reason: "the token or an extension_ option contains invalid characters"
                 .to_owned(),
             may_pass: false,
         })
@@ -111,8 +111,8 @@ impl AccessTokens {
     async fn token(&self) -> Result<String, NoDocument> {
         let (endpoint, (user, password), form) = match &self.0.origin {
             Origin::Given(token) => return Ok(token.clone()),
-            Origin::File(place) => {
-                return Ok(String::from_utf8_lossy(&place.read().await?).trim().to_owned());
+            Origin::File(location) => {
+                return Ok(String::from_utf8_lossy(&location.read().await?).trim().to_owned());
             }
             Origin::Provider { endpoint, client, form } => (endpoint, client, form),
         };
@@ -120,21 +120,21 @@ impl AccessTokens {
         if let Some((token, _)) = fetched().as_ref().filter(|(_, end)| *end > Instant::now()) {
             return Ok(token.clone());
         }
-        let answer = endpoint.post((user, password), form.clone()).await?;
-        let token = issued(&answer).ok_or_else(|| NoDocument {
-            reason: "the answer of the token endpoint has no access_token".to_owned(),
+        let response = endpoint.post((user, password), form.clone()).await?;
+        let token = issued(&response).ok_or_else(|| NoDocument {
+            reason: "the response of the token endpoint has no access_token".to_owned(),
             may_pass: false,
         })?;
         let lifetime = jwt::expires_at(&token).and_then(|end| end.duration_since(SystemTime::now()).ok());
-        let shown = lifetime.unwrap_or_default().min(LIFETIME_MAX).mul_f64(LIFETIME_SHARE);
-        *fetched() = Some((token.clone(), Instant::now() + shown));
+        let reuse_for = lifetime.unwrap_or_default().min(LIFETIME_MAX).mul_f64(LIFETIME_SHARE);
+        *fetched() = Some((token.clone(), Instant::now() + reuse_for));
         Ok(token)
     }
 }
 
-/// The token in an answer of a provider.
-fn issued(answer: &[u8]) -> Option<String> {
-    let answer: Value = serde_json::from_slice(answer).ok()?;
-    let tokens = ["access_token", "id_token"].iter().filter_map(|name| answer.get(name)?.as_str());
+/// Extracts the token from a response of the token endpoint.
+fn issued(response: &[u8]) -> Option<String> {
+    let response: Value = serde_json::from_slice(response).ok()?;
+    let tokens = ["access_token", "id_token"].iter().filter_map(|name| response.get(name)?.as_str());
     tokens.map(str::trim).find(|token| !token.is_empty()).map(str::to_owned)
 }

@@ -1,8 +1,8 @@
-//! The messages of OAUTHBEARER: a client shows an access token that somebody else issued.
+//! The messages of SASL OAUTHBEARER, in which a client presents an access token from an identity provider.
 //!
-//! The first message of a client is `n,a=USER,^Aauth=Bearer TOKEN^Aname=value^A^A`, where `^A` is the byte 1, and the user and the
-//! further pairs may be missing. A server that refuses the token answers in JSON, the client sends a single `^A`, and the login
-//! has failed.
+//! The client's first message is `n,a=USER,^Aauth=Bearer TOKEN^Aname=value^A^A`, where `^A` is the byte 1. The user and the extra
+//! pairs are optional. If the server rejects the token, it responds with JSON, the client sends a single `^A`, and authentication
+//! fails.
 //!
 //! Source: RFC 7628; `OAuthBearerClientInitialResponse` and `OAuthBearerSaslServer` of Apache Kafka.
 
@@ -10,19 +10,19 @@ use super::scram::name_of;
 
 const SEPARATOR: char = '\u{1}';
 const AUTH: &str = "auth";
-/// What a client answers to a refusal.
+/// The client's reply to a rejection.
 pub const ACKNOWLEDGED: &str = "\u{1}";
 
-/// What a client shows.
+/// The content of the client's first message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Presented {
     /// The access token.
     pub token: String,
-    /// The user as whom the client wants to act; empty for the one that the token names.
+    /// The authorization id. If it is empty, the client acts as the user named in the token.
     pub acts_as: String,
 }
 
-/// Without the token.
+/// Omits the token.
 impl std::fmt::Debug for Presented {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Presented").field("acts_as", &self.acts_as).finish_non_exhaustive()
@@ -30,7 +30,7 @@ impl std::fmt::Debug for Presented {
 }
 
 impl Presented {
-    /// Reads the first message; `None` where it is none.
+    /// Parses the client's first message. Returns `None` if it is malformed.
     pub fn parse(message: &[u8]) -> Option<Self> {
         let message = std::str::from_utf8(message).ok()?;
         let (authorization, rest) = message.strip_prefix("n,")?.split_once(',')?;
@@ -54,11 +54,11 @@ impl Presented {
     }
 }
 
-/// Whether a name and its value can stand in a message.
+/// Returns whether a name and its value contain only allowed characters.
 fn is_pair(name: &str, value: &str) -> bool {
-    let is_of_value = |byte: u8| matches!(byte, b' '..=b'~' | b'\t' | b'\r' | b'\n');
+    let is_value_byte = |byte: u8| matches!(byte, b' '..=b'~' | b'\t' | b'\r' | b'\n');
     let has_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-    has_name && !value.is_empty() && value.bytes().all(is_of_value)
+    has_name && !value.is_empty() && value.bytes().all(is_value_byte)
 }
 
 fn is_token(text: &str) -> bool {
@@ -66,7 +66,7 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_~+/.".contains(&byte))
 }
 
-/// The first message of a client. Nothing comes of pairs that cannot stand in it.
+/// Builds the client's first message. Returns `None` if the token or an extension is invalid.
 pub(super) fn first_message<'a>(
     token: &str,
     extensions: impl Iterator<Item = (&'a str, &'a str)>,

@@ -1,4 +1,4 @@
-//! What a certificate says of its holder, as Java words it.
+//! Reads the subject, alternative names and expiry of a certificate. The subject is formatted as in Java.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// Attributes that have a word in RFC 2253; others are shown by their number and in hexadecimal.
+/// Attributes that have a keyword in RFC 2253. Other attributes are formatted as an OID and a hexadecimal value.
 const WORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -23,19 +23,19 @@ const WORDS: [(&str, &str); 9] = [
 /// Characters of a value that need a backslash.
 const SPECIAL: &str = ",=+<>#;\"\\";
 
-/// The holder of a certificate, and its end.
+/// The identity and expiry time of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// The subject in the words of RFC 2253.
+    /// The subject, in RFC 2253 format.
     pub subject: String,
-    /// Names and addresses for which it stands.
+    /// The subject alternative names: DNS names and addresses.
     pub names: Vec<String>,
-    /// Seconds since the epoch.
+    /// The expiry time, in seconds since the Unix epoch.
     pub expires_at: i64,
 }
 
 impl Certificate {
-    /// `None` for what is no certificate.
+    /// Parses a DER certificate. Returns `None` if it is invalid.
     pub fn parse(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let extension = certificate.subject_alternative_name().ok()?;
@@ -52,7 +52,7 @@ impl Certificate {
     }
 }
 
-/// A name as `X500Principal.getName()` of Java has it: the last attribute first, and no blanks between them.
+/// Formats a name like Java's `X500Principal.getName()`: last attribute first, without spaces between attributes.
 fn distinguished_name(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> =
         name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
@@ -67,10 +67,10 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         (Some(word), Ok(value)) => format!("{word}={}", escaped(value)),
         _ => {
             let value = attribute.attr_value();
-            // Tag and length are part of what Java shows.
+            // Java's output includes the tag and the length.
             let mut text = format!("{}=#", word.unwrap_or(&number));
             for byte in encoded(value.tag().0, value.data) {
-                write!(text, "{byte:02x}").expect("a string takes everything");
+                write!(text, "{byte:02x}").expect("writing to a String cannot fail");
             }
             text
         }
@@ -78,7 +78,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 }
 
 fn escaped(value: &str) -> String {
-    // Blanks count only at either end.
+    // Only leading and trailing spaces are escaped.
     let first = value.len() - value.trim_start_matches(' ').len();
     let end = value.trim_end_matches(' ').len();
     let mut text = String::with_capacity(value.len());
@@ -91,7 +91,7 @@ fn escaped(value: &str) -> String {
     text
 }
 
-/// A value in DER.
+/// Encodes a value in DER.
 fn encoded(tag: u32, data: &[u8]) -> Vec<u8> {
     let mut bytes = vec![u8::try_from(tag).unwrap_or_default()];
     match u8::try_from(data.len()) {

@@ -1,6 +1,6 @@
-//! Documents of other services: keys and tokens of identity providers, schemas of registries.
+//! Reads documents from files or over HTTP: keys and tokens of identity providers, and schemas from registries.
 //!
-//! Each request has a connection of its own. Redirections are not followed, so that what is configured is what is read.
+//! Each request uses a new connection. Redirects are not followed, so only the configured URL is read.
 
 use std::fs;
 use std::time::Duration;
@@ -20,21 +20,21 @@ use tokio::time::timeout;
 use super::{Lookup, SecurityError, Tls, TlsSettings};
 use crate::net::{TcpStream, spawn};
 
-/// Bytes of a document that are read; those that exist have kilobytes.
+/// Maximum size of a document. Real documents are a few kilobytes.
 const BYTES_MAX: usize = 1 << 20;
-/// Time for a request, from the name of the host to the end of the answer.
+/// Timeout for a whole request, from name resolution to the end of the response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Where a document is.
+/// The location of a document.
 #[derive(Debug, Clone)]
 pub enum Place {
-    /// In a file of this machine.
+    /// A local file.
     File(String),
-    /// On a server.
+    /// An HTTP or HTTPS server.
     Server(Endpoint),
 }
 
-/// Where a server has documents, and whom to trust there.
+/// A server URL and its TLS configuration.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     url: Uri,
@@ -42,11 +42,11 @@ pub struct Endpoint {
     tls: Option<Tls>,
 }
 
-/// Why there is no document.
+/// An error while reading a document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct NoDocument {
-    /// What went wrong.
+    /// The error message.
     pub reason: String,
     /// Whether the same request may succeed a moment later.
     pub may_pass: bool,
@@ -59,25 +59,25 @@ impl NoDocument {
 }
 
 impl Place {
-    /// Where `url` points. `key` has the `ssl.*` keys, for https.
+    /// Parses `url`. For https, `key` provides the `ssl.*` settings.
     ///
     /// # Errors
-    /// Where it is no URL of http, https or file, or TLS is not in order.
+    /// Fails if `url` is not an http, https or file URL, or the TLS settings are invalid.
     pub fn new(url: &str, key: Lookup<'_>) -> Result<Self, SecurityError> {
         if let Some(path) = url.strip_prefix("file:") {
-            // The name of a host may stand before the path; it is this one.
+            // A host name before the path is ignored, because it refers to the local machine.
             let path =
                 path.strip_prefix("//").map_or(path, |path| &path[path.find('/').unwrap_or_default()..]);
             return Ok(Self::File(path.to_owned()));
         }
-        let wrong = || SecurityError(format!("{url} is no URL of http, https or file"));
-        let url: Uri = url.parse().map_err(|_| wrong())?;
+        let invalid_url = || SecurityError(format!("{url} is not an http, https or file URL"));
+        let url: Uri = url.parse().map_err(|_| invalid_url())?;
         let port = match url.scheme_str() {
             Some("http") => 80,
             Some("https") => 443,
-            _ => return Err(wrong()),
+            _ => return Err(invalid_url()),
         };
-        let host = url.host().filter(|host| !host.is_empty()).ok_or_else(wrong)?;
+        let host = url.host().filter(|host| !host.is_empty()).ok_or_else(invalid_url)?;
         let address = format!("{host}:{}", url.port_u16().unwrap_or(port));
         let tls = (port == 443).then(|| Tls::new(&TlsSettings::read(key)?)).transpose()?;
         Ok(Self::Server(Endpoint { url, address, tls }))
@@ -86,7 +86,7 @@ impl Place {
     /// Reads the document.
     ///
     /// # Errors
-    /// Where there is none, or one that is too large.
+    /// Fails if the document cannot be read or is too large.
     pub async fn read(&self) -> Result<Bytes, NoDocument> {
         match self {
             Self::File(path) => {
@@ -99,38 +99,38 @@ impl Place {
     }
 }
 
-/// Reads a document of this machine.
+/// Reads a document from a local file.
 ///
 /// # Errors
-/// Where there is none, or one that is too large.
+/// Fails if the file cannot be read or is too large.
 pub fn read_file(path: &str) -> Result<Bytes, NoDocument> {
     let failed = |reason: &dyn std::fmt::Display| NoDocument::passing(format!("{path}: {reason}"));
     let size = fs::metadata(path).map_err(|error| failed(&error))?.len();
     if size > BYTES_MAX as u64 {
-        return Err(failed(&format!("{size} bytes are more than the {BYTES_MAX} that are read")));
+        return Err(failed(&format!("the file has {size} bytes, more than the limit of {BYTES_MAX}")));
     }
     fs::read(path).map(Bytes::from).map_err(|error| failed(&error))
 }
 
 impl Endpoint {
-    /// Reads the document at `path` below this URL, as the `user:password` that stands before its host.
+    /// Reads the document at `path`, relative to this URL. A `user:password` in the URL is sent as basic authentication.
     ///
     /// # Errors
-    /// Where there is none, or one that is too large.
+    /// Fails if the document cannot be read or is too large.
     pub async fn get(&self, path: &str) -> Result<Bytes, NoDocument> {
         let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
         let mut request = Request::builder();
-        if let Some((login, _)) =
+        if let Some((userinfo, _)) =
             self.url.authority().and_then(|authority| authority.as_str().rsplit_once('@'))
         {
-            let login: Vec<u8> = percent_encoding::percent_decode_str(login).collect();
-            request = request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login)));
+            let userinfo: Vec<u8> = percent_encoding::percent_decode_str(userinfo).collect();
+            request = request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(userinfo)));
         }
-        let below = Self { url: url.parse().map_err(NoDocument::passing)?, ..self.clone() };
-        below.ask(request.body(Full::default())).await
+        let target = Self { url: url.parse().map_err(NoDocument::passing)?, ..self.clone() };
+        target.ask(request.body(Full::default())).await
     }
 
-    /// Sends a form as `user`, and yields the answer.
+    /// Posts a form with basic authentication and returns the response body.
     pub(super) async fn post(
         &self,
         (user, password): (&str, &str),
@@ -150,15 +150,15 @@ impl Endpoint {
         let path = self.url.path_and_query().map_or("/", |path| path.as_str());
         *request.uri_mut() = path.parse().map_err(NoDocument::passing)?;
         let host = self.url.authority().map_or(&*self.address, |authority| authority.as_str());
-        // Names and passwords may stand before the host.
+        // Strip any `user:password@` prefix.
         let host = host.rsplit('@').next().unwrap_or_default();
         let headers = request.headers_mut();
         headers.insert(HOST, HeaderValue::from_str(host).map_err(NoDocument::passing)?);
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        let answered = timeout(PATIENCE, async { read(self.exchange(request).await?).await });
-        let late = |_| Err(NoDocument::passing(format!("no answer within {} s", PATIENCE.as_secs())));
-        answered.await.unwrap_or_else(late).map_err(|error| {
+        let response = timeout(PATIENCE, async { read(self.exchange(request).await?).await });
+        let late = |_| Err(NoDocument::passing(format!("no response within {} s", PATIENCE.as_secs())));
+        response.await.unwrap_or_else(late).map_err(|error| {
             let reason = format!("{}: {}", self.address, error.reason);
             NoDocument { reason, ..error }
         })
@@ -182,7 +182,7 @@ where
 {
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(NoDocument::passing)?;
-    // It ends with the answer.
+    // The task ends when the response is complete.
     drop(spawn(async move { connection.await.unwrap_or_default() }));
     sender.send_request(request).await.map_err(NoDocument::passing)
 }
@@ -193,15 +193,15 @@ async fn read(response: Response<Incoming>) -> Result<Bytes, NoDocument> {
     if !status.is_success() {
         let reason = body.ok().and_then(|body| refusal(&body.to_bytes())).unwrap_or_default();
         return Err(NoDocument {
-            reason: format!("the answer is {status}{reason}"),
+            reason: format!("the server returned {status}{reason}"),
             may_pass: !status.is_client_error(),
         });
     }
-    let body = body.map_err(|error| NoDocument::passing(format!("the document ends early: {error}")))?;
+    let body = body.map_err(|error| NoDocument::passing(format!("cannot read the response body: {error}")))?;
     Ok(body.to_bytes())
 }
 
-/// The code of an error, as RFC 6749 has it.
+/// Extracts the OAuth error code (RFC 6749) from a response body.
 fn refusal(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     let code: String = body.get("error")?.as_str()?.chars().take(100).collect();

@@ -1,7 +1,7 @@
-//! Logins as Java writes them: `class flag option=value ... ;`, alone in `sasl.jaas.config`, or in sections of a file.
+//! Parses JAAS configuration: `class flag option=value ... ;`, either alone in `sasl.jaas.config` or in the sections of a file.
 //!
-//! Values stand in single or double quotes, with backslashes for what is special, or are bare words of letters, digits and
-//! `. - _ $`. `//` and `/* */` begin comments. An error names the place and never a value.
+//! A value is either in single or double quotes, with backslash escapes, or a bare word of letters, digits and `. - _ $`. `//`
+//! and `/* */` are comments. Error messages contain the position but never a value.
 //!
 //! Source: `JaasConfig` of Apache Kafka, `StreamTokenizer` and `ConfigFile` of OpenJDK.
 
@@ -16,11 +16,11 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 pub struct Module {
     /// The Java class.
     pub class: String,
-    /// What it is configured with.
+    /// The module's options, by name.
     pub options: BTreeMap<String, String>,
 }
 
-/// Without the options, which are secrets.
+/// Omits the options, because they contain secrets.
 impl std::fmt::Debug for Module {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Module").field("class", &self.class).finish_non_exhaustive()
@@ -36,10 +36,10 @@ enum Token {
     Sign(char),
 }
 
-/// Reads the value of `sasl.jaas.config`, which holds one module.
+/// Parses the value of `sasl.jaas.config`, which must contain one module.
 ///
 /// # Errors
-/// What is wrong, and at which column.
+/// Returns a description of the syntax error and its position.
 pub fn module(text: &str) -> Result<Module, String> {
     let mut reader = Reader::new(text);
     let module = reader.module()?.ok_or("Login module not specified in JAAS config")?;
@@ -51,10 +51,10 @@ pub fn module(text: &str) -> Result<Module, String> {
     }
 }
 
-/// Reads a file.
+/// Parses a JAAS file.
 ///
 /// # Errors
-/// What is wrong, and at which column of which line.
+/// Returns a description of the syntax error, with its line and column.
 pub fn sections(text: &str) -> Result<Sections, String> {
     let mut reader = Reader::new(text);
     let mut sections = Sections::new();
@@ -109,7 +109,7 @@ impl<'a> Reader<'a> {
         Some(letter)
     }
 
-    /// Moves over blanks and comments.
+    /// Skips whitespace and comments.
     fn skip_blanks(&mut self) {
         while let Some(letter) = self.letters.peek().copied() {
             match letter {
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
             word.push(next);
             self.letter();
         }
-        // Java reads these as numbers, and finds no word then.
+        // Java's tokenizer reads this as a number, not as a word.
         if word.starts_with(|first: char| first.is_ascii_digit()) {
             return self.wrong("a value that begins with a digit needs quotes");
         }
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
         self.wrong("a quote is not closed")
     }
 
-    /// What a backslash and the letters behind it stand for.
+    /// Decodes the escape sequence after a backslash.
     fn escaped(&mut self) -> Option<char> {
         let letter = self.letter()?;
         let Some(mut number) = letter.to_digit(8) else {
@@ -195,7 +195,7 @@ impl<'a> Reader<'a> {
         char::from_u32(number)
     }
 
-    /// The next module, up to its semicolon.
+    /// Parses the next module, up to its semicolon.
     fn module(&mut self) -> Result<Option<Module>, String> {
         let class = match self.next()? {
             None => return Ok(None),

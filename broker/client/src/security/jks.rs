@@ -1,8 +1,9 @@
-//! Java's own format of key stores.
+//! Reads Java's JKS key store format.
 //!
-//! Big-endian: magic, version, number of entries; for each entry a tag (1 a private key with its chain, 2 a trusted
-//! certificate), an alias, a time and the contents; at the end the SHA-1 of password, a salt of words and all before it.
-//! Private keys are encrypted by XOR with a stream of SHA-1 over password and salt.
+//! All numbers are big-endian. The file starts with the magic, the version and the entry count. Each entry has a tag (1 for a
+//! private key with its chain, 2 for a trusted certificate), an alias, a timestamp and the contents. The file ends with the SHA-1
+//! of the password, a fixed phrase and all preceding bytes. Private keys are encrypted by XOR with a SHA-1 key stream that is
+//! derived from the password and a salt.
 //!
 //! Source: `sun.security.provider.JavaKeyStore` and `KeyProtector` of OpenJDK.
 
@@ -20,8 +21,8 @@ const TRUSTED_CERTIFICATE: u32 = 2;
 const WHITENER: &[u8] = b"Mighty Aphrodite";
 
 pub(super) fn read(source: &Source) -> Result<Contents, String> {
-    let cut = "the JKS store ends in the middle";
-    let (data, digest) = source.bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(cut)?;
+    let truncated = "the JKS store is truncated";
+    let (data, digest) = source.bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(truncated)?;
     let password = source.password.as_deref().map(utf_16);
     if let Some(password) = &password
         && sha_1(&[password, WHITENER, data]) != *digest
@@ -30,10 +31,10 @@ pub(super) fn read(source: &Source) -> Result<Contents, String> {
     }
     let key_password = source.key_password.as_deref().map(utf_16).or(password).unwrap_or_default();
     let mut reader = Reader(&data[MAGIC.len()..]);
-    contents(&mut reader, &key_password).ok_or(cut)?
+    contents(&mut reader, &key_password).ok_or(truncated)?
 }
 
-/// `None` where the bytes end too early.
+/// Parses the entries. Returns `None` if the data is truncated.
 fn contents(reader: &mut Reader<'_>, key_password: &[u8]) -> Option<Result<Contents, String>> {
     let version = reader.number()?;
     let mut contents = Contents::default();
@@ -51,7 +52,7 @@ fn contents(reader: &mut Reader<'_>, key_password: &[u8]) -> Option<Result<Conte
                 contents.trusted.extend(chain.first().cloned());
                 if contents.identity.is_none() && !chain.is_empty() {
                     let Some(key) = decrypted(encrypted, key_password) else {
-                        return Some(Err("ssl.key.password does not open the private key".to_owned()));
+                        return Some(Err("ssl.key.password does not decrypt the private key".to_owned()));
                     };
                     contents.identity = Some(Identity { chain, key: PrivatePkcs8KeyDer::from(key).into() });
                 }
@@ -90,7 +91,7 @@ fn sha_1(parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
     digest
 }
 
-/// Reads what the file says is there, as far as it is.
+/// A bounds-checked reader. Its methods return `None` if the data is truncated.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -115,7 +116,7 @@ impl<'a> Reader<'a> {
     }
 
     fn certificate(&mut self, version: u32) -> Option<CertificateDer<'static>> {
-        // Version 1 has certificates of one type alone.
+        // Version 1 has only one certificate type, so it does not store the type.
         if version > 1 {
             self.text()?;
         }

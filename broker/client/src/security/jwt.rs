@@ -1,8 +1,8 @@
-//! Access tokens as identity providers issue them (JWT), and the keys by which they sign them (JWKS).
+//! Validates access tokens (JWT) against the signing keys of an identity provider (JWKS).
 //!
-//! A token is accepted if a key of the provider signed it, it is valid now, names an audience and the issuer that are expected,
-//! and says when it was issued. Keys are found by their id. A secret that both sides share signs nothing here: whoever reads the
-//! provider's keys would have it.
+//! A token is accepted if it is signed by one of the provider's keys, is currently valid, has the expected audience and issuer,
+//! and has an `iat` claim. Keys are looked up by id. Shared-secret (HMAC) keys are ignored, because anyone who can read the
+//! provider's key set would know the secret.
 //!
 //! Source: RFC 7515, 7517 and 7519; `BrokerJwtValidator` and `OAuthBearerUnsecuredValidatorCallbackHandler` of Apache Kafka.
 
@@ -17,9 +17,9 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation};
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
-/// Keys that are read of one provider; those that exist have a handful.
+/// Maximum number of keys of one provider. Real providers have only a few.
 pub const KEYS_MAX: usize = 1000;
-/// Letters of a key's id that a reason repeats.
+/// Maximum number of characters of a key id that an error message includes.
 const KEY_ID_SHOWN: usize = 100;
 
 /// The keys of an identity provider.
@@ -29,43 +29,43 @@ pub struct KeySet(Vec<SigningKey>);
 #[derive(Debug)]
 struct SigningKey {
     id: Option<String>,
-    /// The one that it is for; `None` for all that such a key can have.
+    /// The algorithm that the key is restricted to. `None` allows every algorithm of its key type.
     algorithm: Option<KeyAlgorithm>,
     key: DecodingKey,
 }
 
-/// What a token must say to be accepted.
+/// The requirements that a token must meet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRules {
-    /// One of these must be the token's audience. Where there are none, the token must have none either.
+    /// The token's audience must include one of these. If the list is empty, the token must have no audience.
     pub audiences: Vec<String>,
-    /// Who must have issued it.
+    /// The required issuer.
     pub issuer: Option<String>,
-    /// By how much clocks may differ.
+    /// The tolerated clock skew.
     pub clock_skew: Duration,
     /// The claim that names the user.
     pub user_claim: String,
     /// The claim that holds the scope.
     pub scope_claim: String,
-    /// Scopes that it must have.
+    /// The required scopes.
     pub scopes: Vec<String>,
 }
 
-/// What an accepted token says.
+/// The user and expiry time of an accepted token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessToken {
-    /// Whose it is.
+    /// The user name.
     pub user: String,
-    /// When it expires.
+    /// When the token expires.
     pub expires_at: SystemTime,
 }
 
-/// Why a token is refused.
+/// Why a token was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invalid {
-    /// For the log: it repeats next to nothing of the token.
+    /// A message for the log. It contains almost no data from the token.
     pub reason: String,
-    /// The scopes that a token needs, where it lacks one and nothing else is wrong.
+    /// The required scopes. Set only if a missing scope is the token's only problem.
     pub missing_scopes: Option<String>,
 }
 
@@ -82,41 +82,42 @@ impl From<&str> for Invalid {
 }
 
 impl KeySet {
-    /// Reads a document of a provider. Keys that sign nothing are left out.
+    /// Parses a provider's JWKS document. Keys that are not public signing keys are skipped.
     ///
     /// # Errors
-    /// Where it is no such document, or has more keys than are read, or none that signs.
+    /// Fails if the document is not a JWKS, has too many keys, or has no signing key.
     pub fn parse(document: &[u8]) -> Result<Self, String> {
         let document: Value = serde_json::from_slice(document)
             .map_err(|error| format!("not a set of keys in JSON: {error}"))?;
         let listed = document.get("keys").and_then(Value::as_array);
         let listed = listed.ok_or("not a set of keys in JSON: the list called keys is missing")?;
         if listed.len() > KEYS_MAX {
-            return Err(format!("{} keys are more than the {KEYS_MAX} that are read", listed.len()));
+            return Err(format!("the key set has {} keys, more than the limit of {KEYS_MAX}", listed.len()));
         }
         let keys: Vec<_> = listed.iter().filter_map(SigningKey::read).collect();
         if keys.is_empty() {
-            return Err("none of its keys signs tokens".to_owned());
+            return Err("none of its keys is a signing key".to_owned());
         }
         Ok(Self(keys))
     }
 
-    /// Whether none has been read.
+    /// Returns whether the set has no keys.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the key is there that signed `token`, or the token is none that any key could have signed.
+    /// Returns whether the set has the key that `token` refers to. Also returns true for a malformed token, which no key can
+    /// verify.
     pub fn has_key_of(&self, token: &str) -> bool {
         jsonwebtoken::decode_header(token).map_or(true, |header| self.key_of(&header).is_some())
     }
 
     fn key_of(&self, header: &Header) -> Option<&DecodingKey> {
-        let wanted = KeyAlgorithm::from(header.alg);
+        let token_algorithm = KeyAlgorithm::from(header.alg);
         let found = self.0.iter().find(|known| {
             (header.kid.is_none() || header.kid == known.id)
                 && known.key.family() == header.alg.family()
-                && known.algorithm.is_none_or(|algorithm| algorithm == wanted)
+                && known.algorithm.is_none_or(|algorithm| algorithm == token_algorithm)
         });
         found.map(|found| &found.key)
     }
@@ -137,9 +138,9 @@ impl TokenRules {
     /// Checks a signed token.
     ///
     /// # Errors
-    /// The first rule that it breaks.
+    /// Returns the first validation failure.
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is no signed JWT")?;
+        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
         let key = keys.key_of(&header).ok_or_else(|| {
             let id: String = header.kid.iter().flat_map(|id| id.chars()).take(KEY_ID_SHOWN).collect();
             format!("the identity provider has no key {id:?} for {:?}", header.alg)
@@ -152,24 +153,24 @@ impl TokenRules {
         self.admit(&claims)
     }
 
-    /// Checks a token that nobody signed.
+    /// Checks an unsigned token.
     ///
     /// # Errors
-    /// The first rule that it breaks.
+    /// Returns the first validation failure.
     pub fn check_unsigned(&self, token: &str) -> Result<AccessToken, Invalid> {
         let parts: Vec<&str> = token.split('.').collect();
-        let [header, claims, ""] = parts[..] else { return Err("the token is no unsigned JWT".into()) };
+        let [header, claims, ""] = parts[..] else { return Err("the token is not an unsigned JWT".into()) };
         let read = |part: &str| {
             let bytes = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok()?;
             serde_json::from_slice::<Map<String, Value>>(&bytes).ok()
         };
         let is_unsigned = read(header).is_some_and(|header| header.get("alg") == Some(&"none".into()));
-        let claims = read(claims).filter(|_| is_unsigned).ok_or("the token is no unsigned JWT")?;
+        let claims = read(claims).filter(|_| is_unsigned).ok_or("the token is not an unsigned JWT")?;
         let claims = Claims(claims);
         let now = SystemTime::now();
         let (earliest, latest) = (now.checked_sub(self.clock_skew), now.checked_add(self.clock_skew));
         if claims.time("iat")?.is_some_and(|issued| latest.is_some_and(|latest| issued > latest)) {
-            return Err("the token was issued later than now".into());
+            return Err("the token was issued in the future".into());
         }
         if claims.time("exp")?.is_some_and(|end| earliest.is_some_and(|earliest| end <= earliest)) {
             return Err(EXPIRED.into());
@@ -179,7 +180,7 @@ impl TokenRules {
 
     fn validation(&self, algorithm: Algorithm) -> Validation {
         let mut validation = Validation::new(algorithm);
-        // It is taken off the time that has passed since the epoch.
+        // `jsonwebtoken` subtracts the leeway from the current Unix time, so it must not be larger than that.
         validation.leeway = self.clock_skew.as_secs().min(jsonwebtoken::get_current_timestamp());
         validation.validate_nbf = true;
         if !self.audiences.is_empty() {
@@ -198,7 +199,7 @@ impl TokenRules {
             ErrorKind::InvalidSignature => "the signature of the token is wrong".into(),
             ErrorKind::ExpiredSignature => EXPIRED.into(),
             ErrorKind::ImmatureSignature => "the token is not valid yet".into(),
-            ErrorKind::InvalidIssuer => "somebody else issued the token".into(),
+            ErrorKind::InvalidIssuer => "the token has an unexpected issuer".into(),
             ErrorKind::InvalidAudience if self.audiences.is_empty() => {
                 "the token names an audience, and sasl.oauthbearer.expected.audience is not set".into()
             }
@@ -208,14 +209,14 @@ impl TokenRules {
         }
     }
 
-    /// What is the same for all tokens whose time has not passed.
+    /// Runs the checks that signed and unsigned tokens share. The caller has already checked expiry.
     fn admit(&self, claims: &Claims) -> Result<AccessToken, Invalid> {
         let expires_at = claims.time("exp")?.ok_or_else(|| missing("exp"))?;
         if claims.time("iat")?.is_some_and(|issued| issued >= expires_at) {
             return Err("the token expired before it was issued".into());
         }
         let scopes = claims.scopes(&self.scope_claim)?;
-        if self.scopes.iter().any(|wanted| !scopes.contains(&**wanted)) {
+        if self.scopes.iter().any(|required| !scopes.contains(&**required)) {
             let scopes = self.scopes.join(", ");
             let reason = format!("the token lacks one of the scopes {scopes}");
             return Err(Invalid { reason, missing_scopes: Some(scopes) });
@@ -226,12 +227,12 @@ impl TokenRules {
     }
 }
 
-/// When a token expires, whoever signed it.
+/// Returns the token's expiry time without verifying its signature.
 pub(super) fn expires_at(token: &str) -> Option<SystemTime> {
     Claims::unchecked(token)?.time("exp").ok()?
 }
 
-/// Whom a token names, whoever signed it.
+/// Returns the token's `sub` claim without verifying its signature.
 pub fn subject(token: &str) -> Option<String> {
     Some(Claims::unchecked(token)?.0.get("sub")?.as_str()?.to_owned())
 }
@@ -249,15 +250,15 @@ impl Claims {
         jsonwebtoken::dangerous::insecure_decode_claims(token).ok().map(Self)
     }
 
-    /// A time that is given in seconds since the epoch.
+    /// Reads a time claim, in seconds since the Unix epoch.
     fn time(&self, name: &str) -> Result<Option<SystemTime>, Invalid> {
         let Some(value) = self.0.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
         let seconds = value.as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let time = seconds.and_then(|seconds| UNIX_EPOCH.checked_add(seconds));
-        time.map(Some).ok_or_else(|| format!("{name} of the token is no time").into())
+        time.map(Some).ok_or_else(|| format!("{name} of the token is not a valid time").into())
     }
 
-    /// The words of a text are one scope, as Apache Kafka has it.
+    /// Returns the token's scopes. As in Apache Kafka, a string claim is one scope, even if it contains spaces.
     fn scopes(&self, name: &str) -> Result<BTreeSet<&str>, Invalid> {
         let listed = match self.0.get(name) {
             Some(Value::String(scope)) => vec![Some(&**scope)],
@@ -267,7 +268,7 @@ impl Claims {
         let count = listed.len();
         let scopes: BTreeSet<&str> =
             listed.into_iter().flatten().map(str::trim).filter(|it| !it.is_empty()).collect();
-        let wrong = || format!("{name} of the token has an entry that is empty, or there twice").into();
+        let wrong = || format!("{name} of the token has an entry that is empty or appears twice").into();
         if scopes.len() == count { Ok(scopes) } else { Err(wrong()) }
     }
 }

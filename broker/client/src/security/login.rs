@@ -1,4 +1,4 @@
-//! The login of a client: SaslHandshake names a mechanism, SaslAuthenticate carries its messages.
+//! Client-side SASL authentication. SaslHandshake selects the mechanism, and SaslAuthenticate carries its messages.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use super::scram::{ClientExchange, Hash};
 use super::{Lookup, SecurityError, bearer, jaas};
 use crate::{ClientError, Connection, Refused};
 
-/// How a client logs in.
+/// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// User and password, as they are.
+    /// Sends the user name and password in clear text.
     Plain,
-    /// A proof of having the password.
+    /// Proves knowledge of the password without sending it.
     Scram(Hash),
-    /// An access token that somebody else issued.
+    /// Presents an access token from an identity provider.
     OAuthBearer,
 }
 
@@ -27,7 +27,7 @@ impl Mechanism {
     pub const ALL: [Self; 4] =
         [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OAuthBearer];
 
-    /// Its name on the wire.
+    /// Returns the mechanism's name on the wire.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -37,12 +37,12 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of a name.
+    /// Returns the mechanism with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    /// The Java class that logs in by it.
+    /// Returns the class name of the mechanism's JAAS login module.
     pub fn login_module(self) -> &'static str {
         match self {
             Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -52,20 +52,20 @@ impl Mechanism {
     }
 }
 
-/// Who logs in, and how.
+/// A SASL mechanism and the credentials for it.
 #[derive(Clone)]
 pub struct Login {
     mechanism: Mechanism,
     shown: Shown,
 }
 
-/// What a client shows.
+/// The credentials that the client presents.
 #[derive(Clone)]
 enum Shown {
     Password {
         user: String,
         password: String,
-        /// Whether they are the id and the secret of a delegation token.
+        /// Whether `user` and `password` are the id and the secret of a delegation token.
         is_token: bool,
     },
     Token(AccessTokens),
@@ -73,22 +73,22 @@ enum Shown {
 
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Login");
-        shown.field("mechanism", &self.mechanism);
+        let mut debug = f.debug_struct("Login");
+        debug.field("mechanism", &self.mechanism);
         if let Shown::Password { user, .. } = &self.shown {
-            shown.field("user", user);
+            debug.field("user", user);
         }
-        shown.finish_non_exhaustive()
+        debug.finish_non_exhaustive()
     }
 }
 
 impl Login {
-    /// The login of a user who has a password. The mechanism is not [`Mechanism::OAuthBearer`].
+    /// Creates credentials from a user name and password. `mechanism` must not be [`Mechanism::OAuthBearer`].
     pub fn new(mechanism: Mechanism, user: String, password: String) -> Self {
         Self { mechanism, shown: Shown::Password { user, password, is_token: false } }
     }
 
-    /// The login of a user who has an access token.
+    /// Creates credentials from a fixed access token.
     pub fn by_access_token(token: String) -> Self {
         Self { mechanism: Mechanism::OAuthBearer, shown: Shown::Token(AccessTokens::given(token)) }
     }
@@ -96,13 +96,13 @@ impl Login {
     /// Reads `sasl.mechanism`, `sasl.jaas.config` and the `sasl.oauthbearer.*` keys of a client.
     ///
     /// # Errors
-    /// The key, and what is wrong with it.
+    /// Fails if a key is missing or invalid.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
-        let named = key("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
+        let name = key("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let known = Mechanism::ALL.map(Mechanism::name).join(", ");
-        let mechanism = Mechanism::from_name(named.trim());
+        let mechanism = Mechanism::from_name(name.trim());
         let mechanism = mechanism
-            .ok_or_else(|| SecurityError(format!("sasl.mechanism={named} is not one of {known}")))?;
+            .ok_or_else(|| SecurityError(format!("sasl.mechanism={name} is not one of {known}")))?;
         let config = key("sasl.jaas.config");
         let has_config = config.is_some() || mechanism != Mechanism::OAuthBearer;
         let module = has_config.then(|| jaas::module(&config.unwrap_or_default())).transpose();
@@ -113,25 +113,25 @@ impl Login {
         }
         module
             .and_then(|module| Self::of_module(mechanism, &module))
-            .ok_or_else(|| SecurityError("sasl.jaas.config: username and password are needed".to_owned()))
+            .ok_or_else(|| SecurityError("sasl.jaas.config: username and password are required".to_owned()))
     }
 
-    /// The login with a password that a module is configured with.
+    /// Reads the user name and password from a JAAS login module. Returns `None` if either is missing.
     pub fn of_module(mechanism: Mechanism, module: &jaas::Module) -> Option<Self> {
         let option = |name: &str| module.options.get(name).cloned();
         let is_token = option("tokenauth").is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let shown = Shown::Password { user: option("username")?, password: option("password")?, is_token };
-        Some(Self { mechanism, shown })
+        let credentials = Shown::Password { user: option("username")?, password: option("password")?, is_token };
+        Some(Self { mechanism, shown: credentials })
     }
 
-    /// Logs in on a new connection. Yields how long that holds, if it does not for ever.
+    /// Authenticates a new connection. Returns the session lifetime, or `None` if it is unlimited.
     pub(crate) async fn run(&self, connection: &Connection) -> Result<Option<Duration>, ClientError> {
         let handshake = SaslHandshakeRequest { mechanism: self.mechanism.name().into() };
-        let answer = connection.send_at(1, &handshake).await?;
-        if answer.error_code != 0 {
-            let offered: Vec<_> = answer.mechanisms.iter().map(|name| &**name).collect();
+        let response = connection.send_at(1, &handshake).await?;
+        if response.error_code != 0 {
+            let offered: Vec<_> = response.mechanisms.iter().map(|name| &**name).collect();
             let message = format!("the broker offers {}, not {}", offered.join(", "), self.mechanism.name());
-            return Err(Refused { code: answer.error_code.into(), message: Some(message) }.into());
+            return Err(Refused { code: response.error_code.into(), message: Some(message) }.into());
         }
         match (&self.shown, self.mechanism) {
             (Shown::Token(tokens), _) => show_token(connection, tokens).await,
@@ -151,10 +151,10 @@ async fn prove_password(
     exchange: ClientExchange,
 ) -> Result<Option<Duration>, ClientError> {
     let (challenge, _) = say(connection, exchange.first()).await?;
-    let strange = || failed("the broker does not speak SCRAM as it should".to_owned());
-    let (last, expected) = exchange.answer(&challenge).ok_or_else(strange)?;
+    let protocol_error = || failed("the broker sent an invalid SCRAM message".to_owned());
+    let (last, expected) = exchange.answer(&challenge).ok_or_else(protocol_error)?;
     let (signature, lifetime) = say(connection, last).await?;
-    if signature == expected.as_bytes() { Ok(lifetime) } else { Err(strange()) }
+    if signature == expected.as_bytes() { Ok(lifetime) } else { Err(protocol_error()) }
 }
 
 async fn show_token(connection: &Connection, tokens: &AccessTokens) -> Result<Option<Duration>, ClientError> {
@@ -162,11 +162,11 @@ async fn show_token(connection: &Connection, tokens: &AccessTokens) -> Result<Op
         true => ClientError::Dial { address: connection.address().to_owned(), reason: error.reason },
         false => failed(error.reason),
     })?;
-    let (refusal, lifetime) = say(connection, message).await?;
-    if !refusal.is_empty() {
-        // The broker waits for this before it ends the login.
+    let (rejection, lifetime) = say(connection, message).await?;
+    if !rejection.is_empty() {
+        // The broker waits for this acknowledgement before it fails the authentication.
         say(connection, bearer::ACKNOWLEDGED.to_owned()).await?;
-        return Err(failed(String::from_utf8_lossy(&refusal).into_owned()));
+        return Err(failed(String::from_utf8_lossy(&rejection).into_owned()));
     }
     Ok(lifetime)
 }
@@ -175,13 +175,13 @@ fn failed(reason: String) -> ClientError {
     Refused { code: ErrorCode::SaslAuthenticationFailed, message: Some(reason) }.into()
 }
 
-/// One message and its answer.
+/// Sends one SASL message. Returns the broker's response and the session lifetime.
 async fn say(
     connection: &Connection,
     message: String,
 ) -> Result<(bytes::Bytes, Option<Duration>), ClientError> {
-    let answer = connection.send(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
-    Refused::check(answer.error_code, answer.error_message.as_ref())?;
-    let lifetime = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
-    Ok((answer.auth_bytes, lifetime.map(Duration::from_millis)))
+    let response = connection.send(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
+    Refused::check(response.error_code, response.error_message.as_ref())?;
+    let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+    Ok((response.auth_bytes, lifetime.map(Duration::from_millis)))
 }

@@ -1,4 +1,4 @@
-//! PEM, as files and as values of a configuration have it: often on one line, with blanks where line ends were.
+//! Reads PEM from files and config values. Config values are often on one line, with spaces instead of line breaks.
 
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::pem::{PemObject, SectionKind};
@@ -7,7 +7,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use super::stores::{Contents, Identity, Source};
 
 const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
-/// Characters of a line, as the format wants them.
+/// The line length that PEM requires.
 const LINE: usize = 64;
 
 pub(super) fn read(source: &Source) -> Result<Contents, String> {
@@ -46,14 +46,14 @@ fn decrypted(framed: &str, password: Option<&str>) -> Result<PrivateKeyDer<'stat
     Ok(PrivatePkcs8KeyDer::from(plain.as_bytes().to_vec()).into())
 }
 
-/// Label and contents of each section, the contents in lines of the length that the format wants.
+/// Yields the label and contents of each PEM section. The contents are rewrapped to the required line length.
 fn sections(text: &str) -> impl Iterator<Item = Result<(&str, String), String>> {
     let mut rest = text;
     std::iter::from_fn(move || {
         let (_, begun) = rest.split_once("-----BEGIN ")?;
         let Some((label, contents)) = begun.split_once("-----") else {
             rest = "";
-            return Some(Err("a line that begins a section in PEM does not end".to_owned()));
+            return Some(Err("a PEM BEGIN line is not terminated".to_owned()));
         };
         let Some((contents, after)) = contents.split_once(&format!("-----END {label}-----")) else {
             rest = "";
@@ -61,7 +61,7 @@ fn sections(text: &str) -> impl Iterator<Item = Result<(&str, String), String>> 
         };
         rest = after;
         if contents.contains("Proc-Type:") {
-            let hint = "write it anew with openssl pkcs8 -topk8";
+            let hint = "convert it with openssl pkcs8 -topk8";
             return Some(Err(format!("{label} is encrypted in a way that is no longer safe: {hint}")));
         }
         let letters: Vec<char> = contents.chars().filter(|letter| !letter.is_whitespace()).collect();

@@ -1,7 +1,8 @@
-//! SCRAM, by which a client shows that it has a password without sending it, and the server that it has the credential.
+//! SCRAM authentication. The client proves that it knows the password without sending it, and the server proves that it has the
+//! stored credential.
 //!
-//! Messages are text: attributes of one letter, with commas between them. Both sides sign everything that was said, extensions
-//! that they do not know included.
+//! Messages are text: comma-separated attributes with one-letter names. Both sides sign the whole exchange, including unknown
+//! extensions.
 //!
 //! Source: RFC 5802, RFC 7677; `ScramFormatter` and `ScramMessages` of Apache Kafka.
 
@@ -13,15 +14,15 @@ use base64::prelude::BASE64_STANDARD;
 
 /// Bytes of the random part of a nonce.
 const NONCE_BYTES: usize = 18;
-/// What a client says of channel binding, which it does not ask for.
+/// The GS2 header of a client that does not use channel binding.
 const GS2_HEADER: &str = "n,,";
 
 /// Bytes of a salt.
 const SALT_BYTES: usize = 16;
-/// How often Kafka wants a password to be hashed at least.
+/// The minimum iteration count that Kafka accepts.
 pub const ITERATIONS_MIN: u32 = 4096;
 
-/// The hash of a mechanism, with Kafka's number of the mechanism.
+/// The hash function of a SCRAM mechanism. The values are Kafka's mechanism codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum Hash {
@@ -31,20 +32,20 @@ pub enum Hash {
     Sha512 = 2,
 }
 
-/// What a server keeps of a password.
+/// The credential that a server stores instead of the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
-    /// Random bytes that went into the keys.
+    /// The salt that the keys were derived with.
     pub salt: Vec<u8>,
-    /// How often the password was hashed.
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
-    /// Checks the client.
+    /// Verifies the client's proof.
     pub stored_key: Vec<u8>,
-    /// Shows the server.
+    /// Authenticates the server to the client.
     pub server_key: Vec<u8>,
 }
 
-/// Without the keys.
+/// Omits the keys.
 impl std::fmt::Debug for Credential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credential").field("iterations", &self.iterations).finish_non_exhaustive()
@@ -52,12 +53,12 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Hash {
-    /// The hash of Kafka's number of a mechanism.
+    /// Returns the hash for one of Kafka's mechanism codes.
     pub fn from_code(code: i8) -> Option<Self> {
         [Self::Sha256, Self::Sha512].into_iter().find(|hash| *hash as i8 == code)
     }
 
-    /// Signs a text.
+    /// Computes the HMAC of `text`.
     pub fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => hmac::HMAC_SHA256,
@@ -86,38 +87,38 @@ impl Hash {
         salted
     }
 
-    /// Stored and server key of a hashed password.
+    /// Derives the stored key and the server key from a salted password.
     pub fn keys(self, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let stored = self.digest(&self.hmac(salted_password, b"Client Key"));
         (stored, self.hmac(salted_password, b"Server Key"))
     }
 
-    /// A new credential of a password.
+    /// Creates a credential with a random salt and the minimum iteration count.
     pub fn new_credential(self, password: &str) -> Credential {
         self.credential(password, new_salt(), ITERATIONS_MIN)
     }
 
-    /// The credential of a password.
+    /// Derives the credential for a password, salt and iteration count.
     pub fn credential(self, password: &str, salt: Vec<u8>, iterations: u32) -> Credential {
         let (stored_key, server_key) = self.keys(&self.salted_password(password, &salt, iterations));
         Credential { salt, iterations, stored_key, server_key }
     }
 }
 
-/// A password as an administrator sends it to the cluster, which makes the keys of it.
+/// A salted password, as an administrator sends it to the cluster. The cluster derives the keys from it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SaltedPassword {
-    /// The hash of the mechanism that it is for.
+    /// The hash function of the mechanism.
     pub hash: Hash,
-    /// Random bytes that went into it.
+    /// The random salt.
     pub salt: Vec<u8>,
-    /// How often it was hashed.
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
-    /// The result.
+    /// The salted password.
     pub salted: Vec<u8>,
 }
 
-/// Without what could stand for the password.
+/// Omits the salted password, which is as sensitive as the password.
 impl std::fmt::Debug for SaltedPassword {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SaltedPassword").field("iterations", &self.iterations).finish_non_exhaustive()
@@ -139,29 +140,29 @@ fn new_salt() -> Vec<u8> {
     salt
 }
 
-/// A salt that an outsider cannot tell from that of a user.
+/// Returns a fake salt for an unknown user, which an attacker cannot distinguish from a real one.
 pub fn invented_salt(secret: &[u8], user: &str) -> Vec<u8> {
     Hash::Sha256.hmac(secret, user.as_bytes())[..SALT_BYTES].to_vec()
 }
 
-/// A random text for one exchange.
+/// Returns a random nonce for one exchange.
 fn nonce() -> String {
     let mut bytes = [0; NONCE_BYTES];
     fill(&mut bytes);
     BASE64_STANDARD.encode(bytes)
 }
 
-/// Without randomness the process cannot speak TLS either.
+/// Fills `bytes` with random data. Panics on failure, because TLS would not work without randomness either.
 fn fill(bytes: &mut [u8]) {
-    aws_lc_rs::rand::fill(bytes).expect("the system gives random bytes");
+    aws_lc_rs::rand::fill(bytes).expect("the system provides random bytes");
 }
 
-/// The value of an attribute that comes next.
+/// Returns the value of the next attribute, if it is called `name`.
 fn attribute<'a>(parts: &mut impl Iterator<Item = &'a str>, name: char) -> Option<&'a str> {
     parts.next()?.strip_prefix(name)?.strip_prefix('=').filter(|value| !value.is_empty())
 }
 
-/// A name as it was before `,` and `=` were replaced by `=2C` and `=3D`.
+/// Unescapes a user name: `=2C` becomes `,` and `=3D` becomes `=`.
 pub(super) fn name_of(text: &str) -> Option<String> {
     let mut name = String::new();
     let mut rest = text;
@@ -183,9 +184,9 @@ pub(super) fn name_of(text: &str) -> Option<String> {
 pub struct ClientFirst {
     /// The user, or the id of a delegation token.
     pub user: String,
-    /// The user as whom it wants to act; empty for itself.
+    /// The authorization id. If it is empty, the client acts as `user`.
     pub acts_as: String,
-    /// Whether it logs in by a delegation token.
+    /// Whether the client authenticates with a delegation token.
     pub by_token: bool,
     header: String,
     bare: String,
@@ -193,7 +194,7 @@ pub struct ClientFirst {
 }
 
 impl ClientFirst {
-    /// Reads the message; `None` where it is none.
+    /// Parses the message. Returns `None` if it is malformed or requests channel binding.
     pub fn parse(message: &[u8]) -> Option<Self> {
         let message = std::str::from_utf8(message).ok()?;
         let (binding, rest) = message.split_once(',')?;
@@ -206,9 +207,9 @@ impl ClientFirst {
         let user = name_of(attribute(&mut parts, 'n')?)?;
         let nonce = attribute(&mut parts, 'r')?.to_owned();
         let by_token = parts.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
-        let is_served = binding == "n" && nonce.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_supported = binding == "n" && nonce.bytes().all(|byte| byte.is_ascii_graphic());
         let header = format!("{binding},{authorization},");
-        is_served.then(|| Self { user, acts_as, by_token, header, bare: bare.to_owned(), nonce })
+        is_supported.then(|| Self { user, acts_as, by_token, header, bare: bare.to_owned(), nonce })
     }
 }
 
@@ -223,20 +224,20 @@ pub struct ServerExchange {
 }
 
 impl ServerExchange {
-    /// Answers the first message.
+    /// Starts the exchange and prepares the response to the client's first message.
     pub fn new(hash: Hash, first: ClientFirst, credential: Credential) -> Self {
         let nonce = format!("{}{}", first.nonce, nonce());
         let salt = BASE64_STANDARD.encode(&credential.salt);
-        let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
-        Self { hash, credential, first, answer, nonce }
+        let response = format!("r={nonce},s={salt},i={}", credential.iterations);
+        Self { hash, credential, first, answer: response, nonce }
     }
 
-    /// What the client is sent first.
+    /// Returns the server's first message.
     pub fn answer(&self) -> &str {
         &self.answer
     }
 
-    /// Checks the last message; yields what the client is sent then, if it has the password.
+    /// Verifies the client's final message. Returns the server's final message if the proof is valid.
     pub fn finish(&self, message: &[u8]) -> Option<String> {
         let message = std::str::from_utf8(message).ok()?;
         let (without_proof, proof) = message.rsplit_once(",p=")?;
@@ -256,7 +257,7 @@ impl ServerExchange {
     }
 }
 
-/// Without the credential.
+/// Omits the credential.
 impl std::fmt::Debug for ServerExchange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ServerExchange").field("user", &self.first.user).finish_non_exhaustive()
@@ -278,20 +279,20 @@ impl ClientExchange {
         Self { hash, password: password.to_owned(), bare: format!("n={user},r={nonce}"), nonce }
     }
 
-    /// Says that the user is the id of a delegation token.
+    /// Marks the user name as the id of a delegation token.
     #[must_use]
     pub fn by_token(self) -> Self {
         Self { bare: self.bare + ",tokenauth=true", ..self }
     }
 
-    /// The first message.
+    /// Returns the client's first message.
     pub fn first(&self) -> String {
         format!("{GS2_HEADER}{}", self.bare)
     }
 
-    /// Answers the server's first message: the last one of this side, and what the server has to say to it.
+    /// Processes the server's first message. Returns the client's final message and the expected final message of the server.
     pub fn answer(&self, message: &[u8]) -> Option<(String, String)> {
-        /// More would keep this side busy for a server that nobody knows yet.
+        /// Limits the CPU time that a server can demand before it has authenticated.
         const ITERATIONS_MAX: u32 = 1 << 20;
         let message = std::str::from_utf8(message).ok()?;
         let mut parts = message.split(',');
@@ -325,12 +326,12 @@ mod tests {
         let salt = BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("a salt");
         let credential = Hash::Sha256.credential("pencil", salt, 4096);
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let answer = format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096");
+        let response = format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096");
         let exchange = ServerExchange {
             hash: Hash::Sha256,
             credential,
             first,
-            answer: answer.clone(),
+            answer: response.clone(),
             nonce: nonce.to_owned(),
         };
         let last = format!("c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
@@ -342,28 +343,28 @@ mod tests {
             bare: "n=user,r=rOprNGfwEbeRWgbNEkqO".to_owned(),
             nonce: "rOprNGfwEbeRWgbNEkqO".to_owned(),
         };
-        assert_eq!(client.answer(answer.as_bytes()), Some((last, expected.to_owned())));
+        assert_eq!(client.answer(response.as_bytes()), Some((last, expected.to_owned())));
     }
 
     #[test]
     fn a_wrong_password_or_a_changed_message_fails() {
         for hash in [Hash::Sha256, Hash::Sha512] {
             let credential = hash.credential("right", b"salt".to_vec(), 4096);
-            let says = |password| {
+            let authenticate = |password| {
                 let client = ClientExchange::new(hash, "a,b=c", password);
                 let first = ClientFirst::parse(client.first().as_bytes()).expect("a first message");
                 assert_eq!(first.user, "a,b=c");
                 let server = ServerExchange::new(hash, first, credential.clone());
-                let (last, expected) = client.answer(server.answer().as_bytes()).expect("an answer");
+                let (last, expected) = client.answer(server.answer().as_bytes()).expect("a final message");
                 (
                     server.finish(last.as_bytes()),
                     expected,
                     server.finish(last.replace("c=biws", "c=eSws").as_bytes()),
                 )
             };
-            let (accepted, expected, changed) = says("right");
+            let (accepted, expected, changed) = authenticate("right");
             assert_eq!((accepted, changed), (Some(expected), None));
-            assert_eq!(says("wrong").0, None);
+            assert_eq!(authenticate("wrong").0, None);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The `ssl.*` keys of Apache Kafka, with the keys and certificates that they name.
+//! Reads Apache Kafka's `ssl.*` config keys, and loads the private keys and certificates that they refer to.
 //!
 //! Source: `DefaultSslEngineFactory` and `SslConfigs` of Apache Kafka 4.3.
 
@@ -12,28 +12,28 @@ use rustls::{ClientConfig, SupportedProtocolVersion, version};
 use super::stores::{self, Contents, Purpose, Source};
 use super::{Identity, SecurityError, Trust};
 
-/// The value of a key, if it is set.
+/// Looks up the value of a config key. Returns `None` if it is not set.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// What TLS is made of.
+/// The TLS settings of a client or listener.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// The certificate that is shown, with its key.
+    /// The certificate to present, with its private key.
     pub identity: Option<Identity>,
-    /// Whom to trust; `None` for the authorities that the system trusts.
+    /// The trusted certificates. `None` uses the system's CAs.
     pub trusted: Option<Vec<CertificateDer<'static>>>,
-    /// Whether a server must have the name by which it was dialled.
+    /// Whether hostname verification is enabled.
     pub checks_names: bool,
-    /// Names of TLS versions, and of cipher suites; no suites stand for all.
+    /// Names of the enabled TLS versions and cipher suites. An empty list enables all.
     protocols: Vec<String>,
     suites: Vec<String>,
 }
 
 impl TlsSettings {
-    /// Reads the keys, and the files that they name.
+    /// Reads the config keys and the files that they refer to.
     ///
     /// # Errors
-    /// The key and what is wrong with it, its file or its password.
+    /// Fails if a value, file or password is invalid. The error names the config key.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
         let list = |name: &str| -> Vec<String> {
             let text = key(name).unwrap_or_default();
@@ -52,10 +52,10 @@ impl TlsSettings {
         Ok(settings)
     }
 
-    /// The TLS versions to speak.
+    /// Returns the enabled TLS versions.
     ///
     /// # Errors
-    /// Where only versions are named that are no longer safe.
+    /// Fails if only obsolete versions are configured.
     pub fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, SecurityError> {
         let known = [("TLSv1.2", &version::TLS12), ("TLSv1.3", &version::TLS13)];
         let is_named = |name: &str| self.protocols.iter().any(|named| named.eq_ignore_ascii_case(name));
@@ -70,10 +70,10 @@ impl TlsSettings {
         Ok(chosen.into_iter().map(|(_, version)| *version).collect())
     }
 
-    /// The cryptography, with the cipher suites that were chosen.
+    /// Returns the crypto provider, restricted to the configured cipher suites.
     ///
     /// # Errors
-    /// Where none of the named suites is there.
+    /// Fails if none of the configured suites is supported.
     pub fn provider(&self) -> Result<Arc<CryptoProvider>, SecurityError> {
         let mut provider = aws_lc_rs::default_provider();
         if !self.suites.is_empty() {
@@ -93,37 +93,37 @@ impl TlsSettings {
         Ok(Arc::new(provider))
     }
 
-    /// Whom the other side is checked against.
+    /// Returns the verifier for the peer's certificate.
     ///
     /// # Errors
-    /// Where the system's authorities are to be trusted, and it has none.
+    /// Fails if no trust store is configured and the system has no CA certificates.
     pub fn trust(&self) -> Result<Trust, SecurityError> {
         let trusted = match &self.trusted {
             Some(trusted) => trusted.clone(),
             None => rustls_native_certs::load_native_certs().certs,
         };
         if trusted.is_empty() {
-            let reason = "is not set, and this system trusts no authority";
+            let reason = "is not set, and the system has no CA certificates";
             return Err(SecurityError(format!("ssl.truststore.location {reason}")));
         }
         Trust::new(&trusted, self.provider()?)
     }
 
-    /// Whether nodes with these settings trust each other.
+    /// Checks that nodes with these settings would trust each other.
     ///
     /// # Errors
-    /// Where the certificate is not in order for the trust store beside it.
+    /// Fails if the configured trust store does not trust the configured certificate.
     pub fn check_among_equals(&self) -> Result<(), SecurityError> {
         let chain = self.identity.as_ref().and_then(|identity| identity.chain.split_first());
-        let Some((own, authorities)) = chain else { return Ok(()) };
+        let Some((own, intermediates)) = chain else { return Ok(()) };
         let trust = self.trust()?.checking_names(false);
         let checked =
-            trust.verify_server_cert(own, authorities, &super::server_name(""), &[], UnixTime::now());
-        let refused = |error| {
-            let reason = format!("other nodes would not trust the certificate of this one: {error}");
+            trust.verify_server_cert(own, intermediates, &super::server_name(""), &[], UnixTime::now());
+        let untrusted = |error| {
+            let reason = format!("other nodes would not trust this node's certificate: {error}");
             SecurityError(format!("ssl.truststore.location: {reason}"))
         };
-        checked.map(drop).map_err(refused)
+        checked.map(drop).map_err(untrusted)
     }
 
     pub(super) fn client(&self) -> Result<ClientConfig, SecurityError> {
@@ -160,7 +160,7 @@ impl TlsSettings {
     }
 }
 
-/// The keys of a store, and how messages call it.
+/// The config keys of a store, and its name in error messages.
 struct StoreKeys {
     location: &'static str,
     kind: &'static str,
@@ -229,13 +229,13 @@ fn trust_store(key: Lookup<'_>) -> Result<Option<Vec<CertificateDer<'static>>>, 
     }
 }
 
-/// What is written into the configuration itself is PEM, and stands alone.
+/// Checks a store that is set inline. An inline store is PEM, so it must have no location and no password.
 fn check_inline(keys: &StoreKeys, key: Lookup<'_>) -> Result<(), SecurityError> {
     if key(keys.location).is_some() {
         return refused(keys.location, "both a location and the contents of the store are specified");
     }
     if key(keys.password).is_some() {
-        return refused(keys.password, "a store in PEM has no password of its own");
+        return refused(keys.password, "a PEM store must not have a store password");
     }
     Ok(())
 }
@@ -252,7 +252,7 @@ fn of_file(
     };
     let is_pem = key(keys.kind).is_some_and(|kind| kind.trim().eq_ignore_ascii_case("PEM"));
     if is_pem && password.is_some() {
-        return refused(keys.password, "a store in PEM has no password of its own");
+        return refused(keys.password, "a PEM store must not have a store password");
     }
     let bytes = stores::read_files(path.trim(), keys.purpose)
         .map_err(|reason| named(keys.location, &format!("{path}: {reason}")))?;

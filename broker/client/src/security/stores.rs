@@ -1,10 +1,10 @@
-//! Key and trust stores, told apart by their first bytes as Java does: JKS, PKCS12, PEM.
+//! Reads key stores and trust stores. As in Java, the first bytes identify the format: JKS, PKCS12 or PEM.
 //!
-//! A trust store trusts its certificates of authorities and the own certificate of each key in it. In a PKCS12 store that
-//! OpenSSL wrote no certificate is marked as trusted; then all are.
+//! A trust store trusts its CA certificates and the leaf certificate of each key in it. A PKCS12 store written by OpenSSL marks
+//! no certificate as trusted, so all its certificates are trusted.
 //!
-//! A folder stands for its files, as Kubernetes mounts a Secret: `tls.key` and `tls.crt` are a key store, every other file that
-//! ends in `.crt` is part of a trust store.
+//! A location may be a directory, such as a mounted Kubernetes Secret. `tls.key` and `tls.crt` form the key store, and all other
+//! `.crt` files form the trust store.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,19 +14,19 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::{jks, pem};
 
-/// Largest store that is read; those of people have kilobytes.
+/// Maximum size of a store. Real stores are a few kilobytes.
 const BYTES_MAX: u64 = 16 << 20;
 
 /// A certificate with its private key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The certificate, and those of the authorities behind it.
+    /// The leaf certificate, followed by its CA certificates.
     pub chain: Vec<CertificateDer<'static>>,
     /// The key of the first certificate.
     pub key: PrivateKeyDer<'static>,
 }
 
-/// What a store holds.
+/// The parsed contents of a store.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     /// The first private key that has a certificate.
@@ -34,19 +34,19 @@ pub(super) struct Contents {
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
-/// A store as it was given.
+/// The raw bytes of a store and its passwords.
 pub(super) struct Source {
     pub(super) bytes: Vec<u8>,
     pub(super) password: Option<String>,
-    /// That of the private key, where it has another one.
+    /// The password of the private key, if it differs from the store password.
     pub(super) key_password: Option<String>,
 }
 
-/// The certificate of a key store that is a folder, and its key.
+/// File names of the certificate and the key in a key store directory.
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
 
-/// What a location stands for.
+/// Whether a location is used as a key store or as a trust store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// A key with its certificate.
@@ -55,7 +55,7 @@ pub enum Purpose {
     Trust,
 }
 
-/// The files of a store: the location itself, or those of the folder that it names.
+/// Returns the files of a store: the location itself, or the matching files if it is a directory.
 pub fn files(location: &Path, purpose: Purpose) -> Vec<PathBuf> {
     if !location.is_dir() {
         return vec![location.to_owned()];
@@ -76,7 +76,7 @@ pub(super) fn read_files(location: &str, purpose: Purpose) -> Result<Vec<u8>, St
     let location = Path::new(location);
     let files = files(location, purpose);
     if files.is_empty() {
-        return Err("no file in this folder ends in .crt".to_owned());
+        return Err("no file in this directory ends in .crt".to_owned());
     }
     let mut bytes = Vec::new();
     for file in files {
@@ -86,7 +86,7 @@ pub(super) fn read_files(location: &str, purpose: Purpose) -> Result<Vec<u8>, St
         };
         let size = fs::metadata(&file).map_err(failed)?.len() + bytes.len() as u64;
         if size > BYTES_MAX {
-            return Err(format!("{size} bytes are more than the {BYTES_MAX} that a store may have"));
+            return Err(format!("the store has {size} bytes, more than the limit of {BYTES_MAX}"));
         }
         bytes.extend(fs::read(&file).map_err(failed)?);
         if file != location {
@@ -120,7 +120,7 @@ fn pkcs12(source: &Source) -> Result<Contents, String> {
         let is_own = |bag: &&p12_keystore::CertificateBag| id.is_some() && bag.local_key_id.as_deref() == id;
         let own = archive.certs.iter().find(is_own).or(archive.certs.first().filter(|_| id.is_none()))?;
         let mut chain = vec![&own.cert];
-        // Each authority stands in the store once, so that the chain ends.
+        // Each CA is added at most once, so the loop terminates.
         while let Some(last) = chain.last().filter(|last| last.subject() != last.issuer()) {
             let issuer =
                 archive.certs.iter().map(|bag| &bag.cert).find(|cert| cert.subject() == last.issuer());

@@ -1,8 +1,8 @@
-//! Whether the other side of a handshake is trusted, as Java decides it.
+//! Verifies the peer's certificate with the same rules as Java.
 //!
-//! `rustls` asks for a chain to an authority, and for names in the extension for names. Java also trusts a certificate that
-//! stands in the trust store itself, which is how self-signed ones are used, and takes the common name where the
-//! extension has no name. A certificate out of its time is never trusted.
+//! `rustls` requires a chain to a CA, and only checks subject alternative names. Java also trusts a certificate that is itself in
+//! the trust store, which is how self-signed certificates are used. Java also falls back to the common name if there is no
+//! alternative DNS name. A certificate outside its validity period is never trusted.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use x509_parser::prelude::FromDer as _;
 
 use super::SecurityError;
 
-/// Certificates that are trusted, and how names are checked.
+/// A certificate verifier: the trusted certificates and the hostname verification setting.
 #[derive(Debug)]
 pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
@@ -57,12 +57,12 @@ impl Trust {
         Self { checks_names, ..self }
     }
 
-    /// Clients may come without a certificate.
+    /// Makes client certificates optional.
     pub fn optional(self) -> Self {
         Self { is_demanded: false, ..self }
     }
 
-    /// Whether the certificate itself stands in the trust store.
+    /// Returns whether the certificate itself is in the trust store.
     fn holds(&self, certificate: &CertificateDer<'_>) -> bool {
         self.certificates.iter().any(|known| known == certificate)
     }
@@ -83,7 +83,7 @@ impl ServerCertVerifier for Trust {
             let checked =
                 self.servers.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
             match checked {
-                // The chain is in order; names are looked at here.
+                // The chain is valid. The name is checked below.
                 Err(Error::InvalidCertificate(
                     CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
                 )) => {}
@@ -183,41 +183,41 @@ fn check_time(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Err
     Ok(())
 }
 
-/// Whether a certificate is for `name`. The common name counts where the extension has no name.
+/// Returns whether the certificate is valid for `name`. Uses the common name if there is no alternative DNS name.
 fn is_named(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<bool, Error> {
     let certificate = parsed(certificate)?;
     let extension = certificate.subject_alternative_name().map_err(|_| CertificateError::BadEncoding)?;
     let names = extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
     Ok(match name {
         ServerName::IpAddress(address) => {
-            let wanted = std::net::IpAddr::from(*address);
+            let expected = std::net::IpAddr::from(*address);
             names.iter().any(|name| match name {
-                GeneralName::IPAddress(bytes) => match wanted {
-                    std::net::IpAddr::V4(wanted) => *bytes == wanted.octets(),
-                    std::net::IpAddr::V6(wanted) => *bytes == wanted.octets(),
+                GeneralName::IPAddress(bytes) => match expected {
+                    std::net::IpAddr::V4(expected) => *bytes == expected.octets(),
+                    std::net::IpAddr::V6(expected) => *bytes == expected.octets(),
                 },
                 _ => false,
             })
         }
-        ServerName::DnsName(wanted) => {
+        ServerName::DnsName(expected) => {
             let mut known = names.iter().filter_map(|name| match name {
                 GeneralName::DNSName(name) => Some(*name),
                 _ => None,
             });
             match known.next() {
-                Some(first) => std::iter::once(first).chain(known).any(|name| covers(name, wanted.as_ref())),
+                Some(first) => std::iter::once(first).chain(known).any(|name| covers(name, expected.as_ref())),
                 None => certificate
                     .subject()
                     .iter_common_name()
                     .filter_map(|name| name.as_str().ok())
-                    .any(|name| covers(name, wanted.as_ref())),
+                    .any(|name| covers(name, expected.as_ref())),
             }
         }
         _ => false,
     })
 }
 
-/// A wildcard stands for one label, the first.
+/// Matches a DNS name against a pattern. A wildcard matches exactly one label, the first.
 fn covers(pattern: &str, name: &str) -> bool {
     let (pattern, name) = (pattern.trim_end_matches('.'), name.trim_end_matches('.'));
     match pattern.strip_prefix("*.") {

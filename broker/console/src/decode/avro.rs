@@ -1,4 +1,4 @@
-//! Avro's binary encoding as JSON.
+//! Decodes Avro's binary encoding to JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,12 @@ use serde_transcode::Transcoder;
 use super::json;
 use super::registry::{Sources, check_name};
 
-/// Fields of all records, with each field of a record type replaced by that record's fields. The parser's check for
-/// cycles visits that many, and the number can double with each record.
+/// Limit on the fields of all records, after each record-typed field is expanded to that record's fields. The parser's cycle
+/// check visits all these fields, and their number can double with each record.
 const EXPANDED_FIELDS_MAX: usize = 1_000_000;
 
-/// A schema and those that it refers to. The parser takes one document, so they are the branches of one union.
+/// A schema and the schemas that it references. The parser accepts only one document, so they are combined as the branches of a
+/// union.
 #[derive(Debug)]
 pub(super) struct Avro(Schema);
 
@@ -47,7 +48,7 @@ type Name<'a> = (&'a str, &'a str);
 struct Records<'a> {
     /// The field types of each record; `None` for a union, an array or a map.
     fields: BTreeMap<Name<'a>, Vec<Option<Name<'a>>>>,
-    /// Names without their namespace: of arrays and maps, and of the types that are referred to.
+    /// Unqualified names of arrays and maps. `references` holds the unqualified names of referenced types.
     containers: BTreeSet<&'a str>,
     references: BTreeSet<&'a str>,
 }
@@ -80,7 +81,7 @@ impl<'a> Records<'a> {
     }
 
     fn check_expansion(&self) -> Result<(), String> {
-        // Avro has no such references. The parser accepts them, and then expands them without a limit.
+        // Avro does not allow references to arrays or maps. The parser accepts them, and then expands them without a limit.
         if let Some(name) = self.containers.intersection(&self.references).next() {
             return Err(format!("it refers to the array or map {name} by name"));
         }

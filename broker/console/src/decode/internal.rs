@@ -1,4 +1,4 @@
-//! The records of `__consumer_offsets` and `__transaction_state`, read by the coordinators' own codecs.
+//! Decodes records of `__consumer_offsets` and `__transaction_state` with the coordinators' codecs.
 
 use milena_core::group::GroupRecord;
 use milena_core::transaction::TransactionRecord;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::text::moment;
 
-/// Key and value as JSON; `None` for other topics, and for records of unknown types.
+/// Returns the key and value as JSON, or `None` for other topics and unknown record types.
 pub(super) fn decode(topic: &str, record: &Excerpt) -> Option<[String; 2]> {
     let (key, value) =
         (record.key.as_ref()?.bytes.clone(), record.value.as_ref().map(|value| value.bytes.clone()));

@@ -5,15 +5,15 @@ use std::io::{self, Write};
 use serde::Serialize;
 use serde_json::ser::Formatter;
 
-/// Objects within each other.
+/// Maximum nesting depth of objects.
 pub(super) const DEPTH_MAX: usize = 24;
 
-/// `value` as JSON. The text ends one byte after `bytes_max`.
+/// Serializes `value` as JSON. The output is truncated to `bytes_max + 1` bytes.
 pub(super) fn write(value: &impl Serialize, bytes_max: usize) -> Result<String, String> {
     let mut buffer = vec![0; bytes_max + 1];
-    let mut room = &mut buffer[..];
-    let outcome = value.serialize(&mut serde_json::Serializer::with_formatter(&mut room, Depth(0)));
-    let length = bytes_max + 1 - room.len();
+    let mut remaining = &mut buffer[..];
+    let outcome = value.serialize(&mut serde_json::Serializer::with_formatter(&mut remaining, Depth(0)));
+    let length = bytes_max + 1 - remaining.len();
     match outcome {
         Err(error) if length <= bytes_max => Err(error.to_string()),
         _ => Ok(String::from_utf8_lossy(&buffer[..length]).into_owned()),
@@ -37,7 +37,7 @@ impl Formatter for Depth {
     }
 }
 
-/// Changes only the blanks of JSON, or of its beginning. A parser would round numbers and drop repeated names.
+/// Indents complete or truncated JSON by changing only whitespace. A parser would round numbers and drop duplicate keys.
 pub(super) fn indent(json: &str) -> String {
     let mut text = String::new();
     let (mut depth, mut is_in_string, mut is_escaped, mut previous) = (0_usize, false, false, ' ');

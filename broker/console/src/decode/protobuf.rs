@@ -1,7 +1,7 @@
-//! Protobuf as JSON: with names where there is a schema, else by the numbers of its fields.
+//! Decodes Protobuf to JSON. Fields are identified by name if a schema is available, otherwise by number.
 //!
-//! Between the id of the schema and the message, Confluent's serializers write the path to the message's type: a count and that
-//! many indexes, as zigzag varints. A count of 0 means the first type.
+//! Between the schema id and the message, Confluent's serializers write the path to the message type: a count followed by that
+//! many indexes, all as zigzag varints. A count of 0 means the first type.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,11 +16,11 @@ use serde_json::Value;
 use super::registry::{Sources, check_name, framed};
 use super::{hex, json, readable};
 
-/// The name under which the schema itself is compiled.
+/// The file name under which the main schema is compiled.
 const MAIN: &str = "registered-schema.proto";
-/// Larger numbers are legal, and a sign that bytes only happen to parse.
+/// Larger field numbers are legal, but usually mean that non-Protobuf bytes parsed by coincidence.
 const FIELD_NUMBER_MAX: u32 = 2047;
-/// `import public` statements in all files of a schema. The compiler follows every path through them.
+/// Limit on `import public` statements in all files of a schema. The compiler follows every path through these imports.
 const PUBLIC_IMPORTS_MAX: usize = 24;
 /// Bytes of options that the parser may copy for the ranges of `extensions` statements, in all files of a schema.
 const COPIED_OPTION_BYTES_MAX: usize = 64 * 1024;
@@ -74,7 +74,7 @@ impl Protobuf {
             let outer = self.0.messages().nth(path.first().copied().unwrap_or_default())?;
             path.iter().skip(1).try_fold(outer, |kind, index| kind.child_messages().nth(*index))
         });
-        let message = DynamicMessage::decode(kind.ok_or("the record names no type of the schema")?, payload);
+        let message = DynamicMessage::decode(kind.ok_or("the record's message type is not in the schema")?, payload);
         json::write(&message.map_err(|error| error.to_string())?, bytes_max)
     }
 }
@@ -88,7 +88,7 @@ fn prepare_scope(
     depth: usize,
 ) -> Result<(), String> {
     check_name(name_bytes)?;
-    // The schema is dropped on a thread with an ordinary stack.
+    // Dropping the schema is recursive, and happens on a thread with the default stack size.
     if depth > json::DEPTH_MAX {
         return Err("its types are nested too deep".to_owned());
     }
@@ -101,8 +101,8 @@ fn prepare_scope(
     Ok(())
 }
 
-/// An upper bound for the length of every name in `source`, which the parser already copies for each field of an
-/// `extend`. Blanks and comments can stand inside a dotted name, so only punctuation ends one.
+/// Returns an upper bound for the length of every name in `source`. The check must run before parsing, because the parser copies
+/// a name for each field of an `extend`. A dotted name can contain whitespace and comments, so only punctuation ends a name.
 fn longest_name_bytes(source: &str) -> usize {
     let mut current = 0;
     let length = |(_, letter): (usize, char)| {
@@ -112,7 +112,8 @@ fn longest_name_bytes(source: &str) -> usize {
     code_of(source).map(length).max().unwrap_or(0)
 }
 
-/// The parser copies the options of an `extensions` statement for each comma before them. This counts them in all statements.
+/// Counts the option bytes that the parser copies in all statements. It copies the options of an `extensions` statement once for
+/// each comma before them.
 fn copied_option_bytes(source: &str) -> usize {
     let (mut commas, mut braces, mut copied) = (0_usize, 0_usize, 0_usize);
     let (mut start, mut previous) = (None, ' ');
@@ -136,7 +137,7 @@ fn copied_option_bytes(source: &str) -> usize {
     copied
 }
 
-/// The characters of `source` outside of comments and strings, with their positions.
+/// Iterates over the characters of `source` that are outside comments and strings, with their positions.
 fn code_of(source: &str) -> impl Iterator<Item = (usize, char)> {
     let mut rest = source;
     std::iter::from_fn(move || {
@@ -169,7 +170,7 @@ fn path(payload: &mut &[u8]) -> Option<Vec<usize>> {
     (0..count).map(|_| number()).collect()
 }
 
-/// The fields of a message, with or without the id of a schema before it; `None` if the bytes are no message.
+/// Decodes a message without its schema, skipping a leading schema id. Returns `None` if the bytes are not a Protobuf message.
 pub(super) fn raw_fields(mut bytes: &[u8], bytes_max: usize) -> Option<String> {
     if let Some((_, payload)) = framed(bytes) {
         bytes = payload;

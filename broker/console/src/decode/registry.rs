@@ -1,4 +1,5 @@
-//! Schemas from a registry with Confluent's REST API. A record names its schema by a byte 0 and an id of four bytes.
+//! Fetches schemas from a registry that implements Confluent's REST API. A record identifies its schema with a zero byte followed
+//! by a four-byte id.
 //!
 //! A running compiler cannot be stopped, so each schema is checked against limits before it is compiled.
 
@@ -17,33 +18,34 @@ use super::Decoded;
 use super::avro::Avro;
 use super::protobuf::Protobuf;
 
-/// Schemas in memory; the oldest gives way.
+/// Maximum number of cached schemas. The oldest is evicted first.
 const SCHEMAS_MAX: usize = 256;
-/// Estimated memory of all cached schemas.
+/// Limit on the estimated memory of all cached schemas.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 const REFERENCES_MAX: usize = 100;
-/// Size of the registry's responses for one schema and its references.
+/// Limit on the total size of the registry's responses for one schema and its references.
 const DOCUMENTS_BYTES_MAX: usize = 2 << 20;
-/// Commas and semicolons of one schema: an upper bound for its fields, symbols and other elements.
+/// Limit on the commas and semicolons in one schema. This bounds its fields, symbols and other elements.
 const SEPARATORS_MAX: usize = 32_000;
 /// Estimated memory of one compiled element.
 const ELEMENT_BYTES: usize = 1024;
-/// The compilers copy the full name of a type for each of its members.
+/// Limit on the length of a type's full name. The compilers copy that name for each member of the type.
 const NAME_BYTES_MAX: usize = 512;
-/// Length of a cached error message.
+/// Maximum length of a cached error message.
 const REASON_CHARS_MAX: usize = 300;
-/// Compiler threads, including those whose request has ended.
+/// Maximum number of compiler threads, including threads whose request has already ended.
 const COMPILERS_MAX: usize = 2;
 /// How long a request waits for a free compiler and its result.
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// A failure is remembered this long: of one schema, or of a registry that is silent.
+/// How long a failure is cached, either for one schema or for a registry that does not respond.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// The compilers recurse for each level of a schema. These brackets bound its depth, and this stack has room for it.
+/// The compilers recurse for each nesting level of a schema. This limit on brackets bounds the depth, and `COMPILER_STACK_BYTES`
+/// is large enough for that depth.
 const BRACKETS_MAX: usize = 5000;
 const COMPILER_STACK_BYTES: usize = 256 << 20;
 
-/// A schema registry, and the schemas that were read from it.
+/// A schema registry client with a cache of compiled schemas.
 #[derive(Debug)]
 pub struct Registry {
     endpoint: Endpoint,
@@ -73,7 +75,7 @@ pub(super) enum Schema {
     Json,
 }
 
-/// The text of a schema, and of those that it refers to, by name.
+/// The source text of a schema and of its referenced schemas, keyed by name.
 #[derive(Debug)]
 pub(super) struct Sources {
     pub(super) main: String,
@@ -95,7 +97,7 @@ struct Reference {
     version: i32,
 }
 
-/// The id of the schema, and the bytes behind it.
+/// Splits `bytes` into the schema id and the payload.
 pub(super) fn framed(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
     Some((i32::from_be_bytes(*id), payload)).filter(|(id, _)| *id > 0)
@@ -142,14 +144,14 @@ impl Sources {
 }
 
 impl Registry {
-    /// A registry at `url`, which may have `user:password@` before its host. Nothing is dialled yet.
+    /// Creates a client for the registry at `url`, which may have `user:password@` before the host. Does not connect yet.
     ///
     /// # Errors
-    /// If the URL is not one of http or https. The error does not repeat it, because of the password.
+    /// Fails if the URL scheme is not http or https. The error omits the URL, because it may contain a password.
     pub fn new(url: &str) -> Result<Self, SecurityError> {
         match Place::new(url, &|_| None) {
             Ok(Place::Server(endpoint)) => Ok(Self { endpoint, cache: Mutex::default() }),
-            Ok(Place::File(_)) => Err(SecurityError("a file is no schema registry".to_owned())),
+            Ok(Place::File(_)) => Err(SecurityError("a schema registry needs an http or https URL, not a file".to_owned())),
             Err(error) => Err(SecurityError(error.0.replace(url, "the value"))),
         }
     }
@@ -177,18 +179,18 @@ impl Registry {
     async fn load(&self, id: i32) -> Result<(Schema, usize), String> {
         let mut received_bytes = 0;
         let main = self.document(&format!("schemas/ids/{id}"), &mut received_bytes).await?;
-        let (mut wanted, mut references) = (main.references.unwrap_or_default(), BTreeMap::new());
-        while let Some(Reference { name, subject, version }) = wanted.pop() {
+        let (mut pending, mut references) = (main.references.unwrap_or_default(), BTreeMap::new());
+        while let Some(Reference { name, subject, version }) = pending.pop() {
             if references.contains_key(&name) {
                 continue;
             }
             if references.len() == REFERENCES_MAX {
-                return Err(format!("it refers to more than {REFERENCES_MAX} others"));
+                return Err(format!("it refers to more than {REFERENCES_MAX} other schemas"));
             }
             let path =
                 format!("subjects/{}/versions/{version}", utf8_percent_encode(&subject, NON_ALPHANUMERIC));
             let document = self.document(&path, &mut received_bytes).await?;
-            wanted.extend(document.references.into_iter().flatten());
+            pending.extend(document.references.into_iter().flatten());
             references.insert(name, document.schema);
         }
         let sources = Sources { main: main.schema, references };
@@ -199,20 +201,20 @@ impl Registry {
 
     /// Reads one document of a schema and adds its size to `received_bytes`.
     async fn document(&self, path: &str, received_bytes: &mut usize) -> Result<Document, String> {
-        let silent = || "the registry does not answer".to_owned();
+        let timeout_error = || "the registry does not respond".to_owned();
         if self.cache().silent_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
-            return Err(silent());
+            return Err(timeout_error());
         }
-        let Ok(answer) = timeout(REQUEST_TIMEOUT, self.endpoint.get(path)).await else {
+        let Ok(response) = timeout(REQUEST_TIMEOUT, self.endpoint.get(path)).await else {
             self.cache().silent_at = Some(Instant::now());
-            return Err(silent());
+            return Err(timeout_error());
         };
-        let body = answer.map_err(|error| error.reason)?;
+        let body = response.map_err(|error| error.reason)?;
         *received_bytes += body.len();
         if *received_bytes > DOCUMENTS_BYTES_MAX {
             return Err(format!("it is larger than {DOCUMENTS_BYTES_MAX} bytes with its references"));
         }
-        serde_json::from_slice(&body).map_err(|error| format!("the registry sent no schema: {error}"))
+        serde_json::from_slice(&body).map_err(|error| format!("the registry's response is not a schema: {error}"))
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

@@ -1,12 +1,12 @@
-//! Which format wins, and that records and schemas made to be huge or deep end in a cut or an error.
+//! Tests format detection, and that very large or deeply nested records and schemas are truncated or rejected.
 
 use super::registry::{Schema, Sources};
 use super::*;
 
 fn shown(bytes: &[u8], format: &str, bytes_max: usize) -> (&'static str, String) {
     let field = Field { bytes: bytes.to_vec().into(), size_bytes: bytes.len() };
-    let shown = Shown::new(&field, without_schema(&field, format, bytes_max), bytes_max);
-    (shown.format, shown.to_string())
+    let displayed = Shown::new(&field, without_schema(&field, format, bytes_max), bytes_max);
+    (displayed.format, displayed.to_string())
 }
 
 async fn compiled(kind: &str, main: &str, references: &[(&str, &str)]) -> Result<Schema, String> {
@@ -76,7 +76,7 @@ async fn deep_schemas_are_refused() {
     }
 }
 
-/// Each record contains the one before it twice, so the number of paths doubles with each level.
+/// Builds a schema in which each record contains the previous record twice, so the number of paths doubles with each level.
 fn doubling_records(levels: usize) -> String {
     let record = |level: usize| {
         let inner = if level == 0 { "int".to_owned() } else { format!("R{}", level - 1) };

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster, each finding with what to do about it.
+//! Detects cluster problems and gives advice for each one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,10 @@ use crate::stats::Survey;
 use crate::text::{counted, list};
 use crate::unavailable::UnavailableReplica;
 
-/// The partitions that one problem names. It counts the others.
+/// Maximum number of partitions listed by name in one problem. The rest are only counted.
 const NAMES_MAX: usize = 10;
 const FREE_PERCENT_MIN: u64 = 5;
-/// A voter may be this far behind the active controller.
+/// Maximum time that a voter may lag behind the active controller before it is reported.
 const VOTER_LAG_MS_MAX: i64 = 10_000;
 
 #[derive(Debug, Serialize)]
@@ -29,14 +29,14 @@ fn problem(what: String, advice: &str) -> Problem {
     Problem { what, advice: advice.to_owned() }
 }
 
-/// `damaged` has the partitions that are not whole, each with its topic, in the order of the topics.
+/// Returns the problems of the `unhealthy` partitions, which are paired with their topic name and sorted by topic.
 pub(super) fn of_partitions(
-    damaged: &[(&str, &PartitionImage)],
+    unhealthy: &[(&str, &PartitionImage)],
     min_in_sync: impl Fn(&str) -> usize,
 ) -> Vec<Problem> {
     let (mut offline, mut holders, mut unwritable) = (0, BTreeSet::<NodeId>::new(), 0);
     let mut behind = BTreeMap::<NodeId, usize>::new();
-    for partitions in damaged.chunk_by(|one, other| one.0 == other.0) {
+    for partitions in unhealthy.chunk_by(|one, other| one.0 == other.0) {
         let needed = min_in_sync(partitions[0].0);
         for (_, partition) in partitions {
             if partition.leader == NodeId::NONE {
@@ -51,7 +51,7 @@ pub(super) fn of_partitions(
     let mut problems = Vec::new();
     if offline > 0 {
         let advice = match holders.is_empty() {
-            true => "No replica is sure to have all records. Start every broker; an unclean election can lose records.".to_owned(),
+            true => "No replica is guaranteed to have all records. Start every broker; an unclean election can lose records.".to_owned(),
             false => format!("Start the brokers that have all records: {}.", list(holders)),
         };
         problems.push(problem(
@@ -107,33 +107,33 @@ impl UnavailableReplicas {
     }
 }
 
-pub(super) fn of_brokers(image: &MetadataImage, survey: &Survey) -> Vec<Problem> {
+pub(super) fn of_brokers(image: &MetadataImage, stats: &Survey) -> Vec<Problem> {
     let mut problems = Vec::new();
     for broker in image.brokers() {
         let id = broker.id;
         if broker.fenced {
-            let advice = "Start it again. If it runs, its log says why it cannot reach the controllers.";
+            let advice = "Start it again. If it is running, its log shows why it cannot reach the controllers.";
             problems.push(problem(format!("Broker {id} is down."), advice));
-        } else if let Some(reason) = survey.failures.get(&id) {
-            problems.push(problem(format!("Some figures of broker {id} are missing."), reason));
+        } else if let Some(reason) = stats.failures.get(&id) {
+            problems.push(problem(format!("Some statistics of broker {id} are missing."), reason));
         }
         if let Some(free) =
-            survey.disks.get(&id).map(|disk| disk.free_percent()).filter(|free| *free < FREE_PERCENT_MIN)
+            stats.disks.get(&id).map(|disk| disk.free_percent()).filter(|free| *free < FREE_PERCENT_MIN)
         {
             let advice =
-                "A full disk refuses producers. Enlarge it, or lower the retention of the largest topics.";
+                "Produce requests fail when a disk is full. Enlarge the disk, or lower the retention of the largest topics.";
             problems.push(problem(format!("A disk of broker {id} has {free} % left."), advice));
         }
     }
     problems
 }
 
-/// `described` is `None` if no answer came in time.
+/// Returns the problems of the metadata quorum. `described` is `None` if the request timed out.
 pub(super) fn of_quorum(described: Option<&Result<QuorumDescription, ClientError>>) -> Vec<Problem> {
     let quorum = match described {
         Some(Ok(quorum)) => quorum,
         Some(Err(error @ ClientError::Dial { .. })) => {
-            let advice = "Check advertised.listeners, or name another listener in MILENA_CONSOLE_LISTENER.";
+            let advice = "Check advertised.listeners, or set another listener in MILENA_CONSOLE_LISTENER.";
             return vec![problem(format!("The console cannot reach the brokers: {error}."), advice)];
         }
         Some(Err(error)) if !error.may_pass() => {
@@ -141,13 +141,13 @@ pub(super) fn of_quorum(described: Option<&Result<QuorumDescription, ClientError
         }
         _ => {
             let advice = "Leaders and topics cannot change, and this page may be out of date. Start a majority of the controllers.";
-            return vec![problem("No active controller answers.".to_owned(), advice)];
+            return vec![problem("No active controller responds.".to_owned(), advice)];
         }
     };
     let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or_default();
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > VOTER_LAG_MS_MAX);
-    let advice = "The quorum survives one failure fewer. Start this controller, or check its log.";
-    behind.map(|voter| problem(format!("Voter {} does not follow the metadata.", voter.id), advice)).collect()
+    let advice = "The quorum can tolerate fewer failures. Start this controller, or check its log.";
+    behind.map(|voter| problem(format!("Voter {} is behind on the metadata log.", voter.id), advice)).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! All records of a search as a file, partition after partition. The file is sent while it is read; a failure breaks the
-//! connection, so that a browser does not take half a file for the whole.
+//! Exports all records of a search as a file, one partition after another. The file is streamed while the records are read. A
+//! failure aborts the connection, so that the browser does not treat a partial file as complete.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::text::list;
 use crate::user::Visitor;
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// A browser that takes no chunk for this long loses its download.
+/// A download is aborted if the browser reads no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
-/// A cell of a spreadsheet holds 32,767 characters.
+/// A spreadsheet cell holds at most 32,767 characters.
 const CELL_BYTES_MAX: usize = 32_000;
 
 /// The body of a download.
@@ -31,27 +31,27 @@ impl File {
     pub(super) async fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
         for chunk in bytes.chunks(CHUNK_BYTES) {
             let sent = self.0.send_timeout(Bytes::copy_from_slice(chunk), CHUNK_TIMEOUT).await;
-            sent.map_err(|_| Failure::unavailable("The browser does not read."))?;
+            sent.map_err(|_| Failure::unavailable("The browser stopped reading the download."))?;
         }
         Ok(())
     }
 }
 
-/// A response whose body `fill` writes. It holds `turn` until it ends or the browser leaves.
-pub(super) fn attachment<F>(name: &str, turn: OwnedSemaphorePermit, fill: impl FnOnce(File) -> F) -> Response
+/// Returns a download response whose body is written by `fill`. Holds `permit` until the body ends or the browser disconnects.
+pub(super) fn attachment<F>(name: &str, permit: OwnedSemaphorePermit, fill: impl FnOnce(File) -> F) -> Response
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let (chunks, mut received) = mpsc::channel(2);
     let filled = fill(File(chunks.clone()));
     let task = tokio::spawn(async move {
-        let _turn = turn;
+        let _permit = permit;
         tokio::select! { outcome = filled => outcome, () = chunks.closed() => Ok(()) }
     });
     let end =
         async { task.await.map_err(|error| Failure::unavailable(error.to_string()))?.map(|()| Bytes::new()) };
     let body = stream::poll_fn(move |context| received.poll_recv(context)).map(Ok).chain(stream::once(end));
-    // Names of topics have only letters, digits, dots, dashes and underscores.
+    // No escaping is needed: topic names contain only letters, digits, dots, dashes and underscores.
     let disposition = format!("attachment; filename=\"{name}\"");
     (
         [(CONTENT_TYPE, "application/octet-stream"), (CONTENT_DISPOSITION, &disposition)],
@@ -60,26 +60,26 @@ where
         .into_response()
 }
 
-pub(crate) async fn start(visitor: Visitor) -> Result<Response, Failure> {
-    let format = visitor.fields.choice("format", &["jsonl", "csv"])?;
-    let search = Search::of(&visitor).await?;
+pub(crate) async fn start(user: Visitor) -> Result<Response, Failure> {
+    let format = user.fields.choice("format", &["jsonl", "csv"])?;
+    let search = Search::of(&user).await?;
     if !search.offline.is_empty() {
         let offline = list(&search.offline);
         return Err(Failure::unavailable(format!(
             "The file would lack the partitions without a leader: {offline}."
         )));
     }
-    let cells = (format == "csv").then(|| Decoder::of(&visitor, CELL_BYTES_MAX)).transpose()?;
-    let turn = visitor.console.turns.download().await?;
-    Ok(attachment(&format!("{}.{format}", search.topic), turn, |file| write(visitor, search, cells, file)))
+    let cells = (format == "csv").then(|| Decoder::of(&user, CELL_BYTES_MAX)).transpose()?;
+    let permit = user.console.turns.download().await?;
+    Ok(attachment(&format!("{}.{format}", search.topic), permit, |file| write(user, search, cells, file)))
 }
 
-/// Writes CSV with a decoder for its `cells`, else JSON Lines.
-async fn write(visitor: Visitor, search: Search, cells: Option<Decoder>, file: File) -> Result<(), Failure> {
+/// Writes CSV if `cells` holds a decoder, otherwise JSON Lines.
+async fn write(user: Visitor, search: Search, cells: Option<Decoder>, file: File) -> Result<(), Failure> {
     let mode = Mode { read_committed: search.read_committed, reads_all_bytes: true };
     let mut text = if cells.is_some() { lines::CSV_HEAD.to_owned() } else { String::new() };
     for (index, range) in &search.ranges {
-        let mut reader = Reader::new(&visitor, (search.topic.clone(), *index), range.clone(), mode);
+        let mut reader = Reader::new(&user, (search.topic.clone(), *index), range.clone(), mode);
         while let Some(record) = reader.next().await? {
             match &cells {
                 _ if !search.matches(&record) => {}

@@ -1,4 +1,5 @@
-//! Records as lines of a file. JSON Lines keeps every byte and can be imported; CSV has decoded text, for spreadsheets.
+//! File formats for record export and import. JSON Lines preserves every byte and can be imported. CSV contains decoded text, for
+//! spreadsheets.
 //!
 //! ```json
 //! {"partition":0,"offset":7,"timestamp":1777885920000,"key":"k","value_base64":"/wA=","headers":[{"key":"origin","value":"shop"}]}
@@ -17,12 +18,12 @@ use crate::decode::{self, Shown};
 use crate::failure::Failure;
 use crate::text;
 
-/// With the byte-order mark by which spreadsheets recognise UTF-8.
+/// The CSV header line. It starts with a byte-order mark so that spreadsheets detect UTF-8.
 pub(super) const CSV_HEAD: &str = "\u{feff}partition,offset,time,key,value,headers\r\n";
 const CSV_HEADER_BYTES_MAX: usize = 1024;
 const IMPORTED_RECORDS_MAX: usize = 200_000;
 
-/// A line of an import. A misspelt field is refused, or it would become a tombstone.
+/// One line of an import file. Unknown fields are rejected, because a misspelt `value` would otherwise produce a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
@@ -46,7 +47,7 @@ struct Header {
     value_base64: Option<String>,
 }
 
-/// All headers of a record, for a copy of it.
+/// Returns all headers of a record, for copying it. Fails if the excerpt omits some headers.
 pub(super) fn all_headers(
     record: &Excerpt,
 ) -> Result<impl Iterator<Item = (String, Option<&Field>)>, Failure> {
@@ -75,21 +76,22 @@ pub(super) fn json(partition: PartitionIndex, record: &Excerpt) -> Result<String
         .map(|(name, value)| format!(r#"{{"key":{},{}}}"#, Value::from(name), member("value", value)));
     let headers = headers.collect::<Vec<_>>().join(",");
     let (key, value) = (member("key", record.key.as_ref()), member("value", record.value.as_ref()));
-    let place =
+    let position =
         format!(r#""partition":{partition},"offset":{},"timestamp":{}"#, record.offset, record.timestamp.0);
-    Ok(format!("{{{place},{key},{value},\"headers\":[{headers}]}}\n"))
+    Ok(format!("{{{position},{key},{value},\"headers\":[{headers}]}}\n"))
 }
 
 pub(super) fn csv(partition: PartitionIndex, record: &Excerpt, [key, value]: &[Shown; 2]) -> String {
-    let shown = |field| decode::header(field, CSV_HEADER_BYTES_MAX);
+    let displayed = |field| decode::header(field, CSV_HEADER_BYTES_MAX);
     let headers =
-        record.headers.iter().map(|(name, value)| format!("{}={}", shown(Some(name)), shown(value.as_ref())));
+        record.headers.iter().map(|(name, value)| format!("{}={}", displayed(Some(name)), displayed(value.as_ref())));
     let cells = [key.to_string(), value.to_string(), text::list(headers)].map(|text| cell(&text));
     format!("{partition},{},{},{}\r\n", record.offset, text::moment(record.timestamp), cells.join(","))
 }
 
-/// A spreadsheet runs a cell that begins like a formula, and shows it as text after an apostrophe. Where it splits lines at
-/// semicolons or tabs, it ignores the quotes, so a cell can also begin after one of those or after a line end.
+/// Quotes a CSV cell and prevents formula injection. A spreadsheet evaluates a cell that starts like a formula, unless an
+/// apostrophe comes first. A spreadsheet that splits lines at semicolons or tabs ignores the quotes, so a cell can also start
+/// after one of those characters or after a newline.
 fn cell(text: &str) -> String {
     let (mut cell, mut may_begin) = (String::from('"'), true);
     for letter in text.chars().map(text::visible) {
@@ -104,12 +106,12 @@ fn cell(text: &str) -> String {
     cell + "\""
 }
 
-/// The records of a file of JSON Lines, or of one JSON array, without a topic.
+/// Parses JSON Lines or a single JSON array into records. The topic of each record is left empty.
 pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
     let (items, rest): (Vec<&RawValue>, _) = match file.trim_start().starts_with('[') {
         true => (
             serde_json::from_str(file)
-                .map_err(|error| Failure::wrong(format!("The file is no JSON array: {error}.")))?,
+                .map_err(|error| Failure::wrong(format!("The file is not a JSON array: {error}.")))?,
             "",
         ),
         false => (Vec::new(), file),
@@ -145,10 +147,10 @@ impl Line {
 
 fn bytes(plain: Option<&RawValue>, base64: Option<String>) -> Result<Option<Bytes>, String> {
     match (plain, base64) {
-        (Some(_), Some(_)) => Err("a field is given as text and as base64".to_owned()),
+        (Some(_), Some(_)) => Err("a field is given both as text and as base64".to_owned()),
         (plain, None) => Ok(plain.and_then(text::of_json).map(Bytes::from)),
         (None, Some(text)) => {
-            Ok(Some(BASE64_STANDARD.decode(text).map_err(|error| format!("no base64: {error}"))?.into()))
+            Ok(Some(BASE64_STANDARD.decode(text).map_err(|error| format!("invalid base64: {error}"))?.into()))
         }
     }
 }
@@ -178,7 +180,7 @@ mod tests {
             [Some("a".into()), Some(r#"{"b":1.10,"a":2}"#.into()), Some(vec![255].into()), None]
         );
         assert_eq!(parse(" [{\"value\":1},\n{\"value\":2}]").unwrap()[1].value, Some("2".into()));
-        let refusal = parse("{\"value\":1}\n{\"vaule\":2}").unwrap_err().to_string();
-        assert!(refusal.starts_with("Record 2: unknown field `vaule`"), "{refusal}");
+        let rejection = parse("{\"value\":1}\n{\"vaule\":2}").unwrap_err().to_string();
+        assert!(rejection.starts_with("Record 2: unknown field `vaule`"), "{rejection}");
     }
 }

@@ -1,4 +1,4 @@
-//! One page of the records of a topic, with the form of the search. The live tail asks for this page again and again.
+//! The page that lists the records of a topic, with the search form. The live tail polls this page.
 
 use maud::{Markup, html};
 use milena_protocol::Timestamp;
@@ -14,19 +14,19 @@ use crate::page::{Page, number, table};
 use crate::text::{counted, list, moment, size};
 use crate::user::Visitor;
 
-/// Bytes of a key or value in the list.
+/// Maximum number of bytes shown for a key or value in the list.
 const BYTES_MAX: usize = 2000;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Records {
     topic: String,
-    /// Records that were compared with the filter.
+    /// Number of records that were compared with the filter.
     searched: usize,
     offline_partitions: Vec<i32>,
     records: Vec<Row>,
-    /// The field `at` of the next page; absent on the last one.
+    /// Value of the `at` field for the next page. `None` on the last page.
     next: Option<String>,
-    /// The field `after` that asks for later records; present on the page of the newest.
+    /// Value of the `after` field that requests newer records. Set only on the page with the newest records.
     after: Option<String>,
 }
 
@@ -39,10 +39,10 @@ struct Row {
     value: Shown,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Records, Failure> {
-    let (search, decoder) = (Search::of(&visitor).await?, Decoder::of(&visitor, BYTES_MAX)?);
-    let _turn = visitor.console.turns.page().await?;
-    let scan = Scan::run(&visitor, &search).await?;
+pub(crate) async fn show(user: Visitor) -> Result<Records, Failure> {
+    let (search, decoder) = (Search::of(&user).await?, Decoder::of(&user, BYTES_MAX)?);
+    let _permit = user.console.turns.page().await?;
+    let scan = Scan::run(&user, &search).await?;
     let mut records = Vec::new();
     for (partition, record) in scan.rows() {
         let [key, value] = decoder.record(record).await;
@@ -54,7 +54,7 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Records, Failure> {
             value,
         });
     }
-    let is_newest = search.is_backward && visitor.fields.text("at").is_empty();
+    let is_newest = search.is_backward && user.fields.text("at").is_empty();
     Ok(Records {
         searched: scan.searched,
         records,
@@ -114,7 +114,7 @@ impl Page for Records {
                 }
             }
             (table("Records", &["#Partition", "#Offset", "Time, UTC", "Key", "Value", "#Read as"], &rows))
-            @if let Some(next) = &self.next { p { a href=(forms.fields.link("", &[("at", next)])) rel="next" { "Go on" } } }
+            @if let Some(next) = &self.next { p { a href=(forms.fields.link("", &[("at", next)])) rel="next" { "Next" } } }
         }
     }
 }

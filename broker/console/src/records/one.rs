@@ -1,4 +1,4 @@
-//! One record: its key, value and headers on a page, or the bytes of its key or value as a download.
+//! Shows the key, value and headers of one record, or downloads the raw bytes of its key or value.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -16,7 +16,7 @@ use crate::page::{Page, table};
 use crate::text::{moment, size};
 use crate::user::Visitor;
 
-/// Bytes of a key or value on the page; a download has all.
+/// Maximum number of bytes shown for a key or value. Downloads are not truncated.
 const BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 200;
 const HEADER_BYTES_MAX: usize = 4096;
@@ -33,32 +33,32 @@ pub(crate) struct Record {
     headers: Vec<[Shown; 2]>,
 }
 
-/// The record that the fields `topic`, `partition` and `offset` name.
-pub(super) async fn read(visitor: &Visitor, reads_all_bytes: bool) -> Result<Excerpt, Failure> {
-    let topic = visitor.topic("topic", Operation::Read)?;
+/// Reads the record identified by the `topic`, `partition` and `offset` fields.
+pub(super) async fn read(user: &Visitor, reads_all_bytes: bool) -> Result<Excerpt, Failure> {
+    let topic = user.topic("topic", Operation::Read)?;
     let (index, offset) =
-        (PartitionIndex(visitor.fields.required("partition")?), visitor.fields.required::<i64>("offset")?);
+        (PartitionIndex(user.fields.required("partition")?), user.fields.required::<i64>("offset")?);
     let missing = || {
         Failure::missing(format!("Partition {index} of {} has no record with offset {offset}.", topic.name))
     };
     topic.partition(index).ok_or_else(missing)?;
     let mode = Mode { read_committed: false, reads_all_bytes };
     let mut reader =
-        Reader::new(visitor, (topic.name.to_string(), index), offset..offset.saturating_add(1), mode);
+        Reader::new(user, (topic.name.to_string(), index), offset..offset.saturating_add(1), mode);
     reader.next().await?.ok_or_else(missing)
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Record, Failure> {
-    let _turn = visitor.console.turns.page().await?;
-    let record = read(&visitor, false).await?;
-    let [key, value] = Decoder::of(&visitor, BYTES_MAX)?.record(&record).await;
+pub(crate) async fn show(user: Visitor) -> Result<Record, Failure> {
+    let _permit = user.console.turns.page().await?;
+    let record = read(&user, false).await?;
+    let [key, value] = Decoder::of(&user, BYTES_MAX)?.record(&record).await;
     let headers = record.headers.iter().take(HEADERS_MAX);
     let headers = headers.map(|(name, value)| {
         [Some(name), value.as_ref()].map(|field| decode::header(field, HEADER_BYTES_MAX))
     });
     Ok(Record {
-        topic: visitor.fields.required("topic")?,
-        partition: visitor.fields.required("partition")?,
+        topic: user.fields.required("topic")?,
+        partition: user.fields.required("partition")?,
         offset: record.offset.0,
         timestamp: record.timestamp.0,
         key,
@@ -68,20 +68,20 @@ pub(crate) async fn show(visitor: Visitor) -> Result<Record, Failure> {
     })
 }
 
-pub(crate) async fn download(visitor: Visitor) -> Result<Response, Failure> {
-    let part = visitor.fields.choice("part", &["value", "key"])?;
-    let turn = visitor.console.turns.download().await?;
-    let record = read(&visitor, true).await?;
+pub(crate) async fn download(user: Visitor) -> Result<Response, Failure> {
+    let part = user.fields.choice("part", &["value", "key"])?;
+    let permit = user.console.turns.download().await?;
+    let record = read(&user, true).await?;
     let name = format!(
         "{}-{}-{}-{part}.bin",
-        visitor.fields.text("topic"),
-        visitor.fields.text("partition"),
+        user.fields.text("topic"),
+        user.fields.text("partition"),
         record.offset
     );
     let field = if part == "key" { record.key } else { record.value };
     Ok(export::attachment(
         &name,
-        turn,
+        permit,
         |file| async move { file.write(&field.unwrap_or_default().bytes).await },
     ))
 }
@@ -100,15 +100,15 @@ impl Page for Record {
                 time { (moment(Timestamp(self.timestamp))) } " UTC. "
                 a href=(from_offset(&self.topic, self.partition, self.offset)) { "Records from here on" }
             }
-            @for (name, part, shown) in [("Key", "key", &self.key), ("Value", "value", &self.value)] {
+            @for (name, part, displayed) in [("Key", "key", &self.key), ("Value", "value", &self.value)] {
                 section aria-label=(name) {
                     h2 { (name) }
                     nav aria-label={ "Formats of the " (part) } {
-                        span { (size(shown.size_bytes as u64)) ", read as " (shown.format) "." }
+                        span { (size(displayed.size_bytes as u64)) ", read as " (displayed.format) "." }
                         @for format in FORMATS { a href=(forms.fields.link("", &[(&format!("{part}_as"), &format)])) { (format) } }
                         a href=(forms.fields.link("download", &[("part", &part)])) { "Download the " (part) }
                     }
-                    (shown.indented())
+                    (displayed.indented())
                 }
             }
             @if !self.headers.is_empty() { (table("Headers", &["Name", "Value"], &headers)) }

@@ -1,7 +1,8 @@
-//! Reads a range of one partition forward, with one decompressed batch in memory. The caller has checked the permission.
+//! Reads an offset range of one partition in order, keeping one decompressed batch in memory. The caller must check
+//! authorization.
 //!
-//! Records come from the leader, as the visitor. A page needs only the beginning of a large record: if this broker has the batch, it
-//! is read in place.
+//! Records are fetched from the leader with the console user's credentials. A page needs only the start of a large record, so if
+//! this broker has the batch, it is read directly from the local segment file.
 
 use std::ops::Range;
 
@@ -12,9 +13,9 @@ use milena_protocol::records::{Excerpt, Excerpts, RecordBatch};
 use crate::failure::Failure;
 use crate::user::Visitor;
 
-/// Bytes of a key or value that pages keep. A larger one is not decoded by its schema.
+/// Maximum number of bytes of a key or value that a page keeps. A larger field is not decoded with its schema.
 pub(super) const FIELD_BYTES_MAX: usize = 256 * 1024;
-/// Fetches grow from the one size to the other: a page needs few records, a search many.
+/// The fetch size doubles from the minimum to the maximum, because a page needs few records and a search needs many.
 const FETCH_BYTES_MIN: i32 = 32 * 1024;
 const FETCH_BYTES_MAX: i32 = 1024 * 1024;
 
@@ -22,7 +23,7 @@ const FETCH_BYTES_MAX: i32 = 1024 * 1024;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mode {
     pub(super) read_committed: bool,
-    /// Else fields end after [`FIELD_BYTES_MAX`].
+    /// If false, fields are truncated to [`FIELD_BYTES_MAX`].
     pub(super) reads_all_bytes: bool,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(
-        visitor: &'a Visitor,
+        user: &'a Visitor,
         partition: TopicPartition,
         range: Range<i64>,
         mode: Mode,
@@ -48,13 +49,13 @@ impl<'a> Reader<'a> {
             bytes_max: FETCH_BYTES_MIN,
             read_committed: mode.read_committed,
         };
-        Self { visitor, partition, range, mode, next_fetch, batches: Default::default(), records: None }
+        Self { visitor: user, partition, range, mode, next_fetch, batches: Default::default(), records: None }
     }
 
-    /// The next record; `None` at the end of the range or of the partition.
+    /// Returns the next record, or `None` at the end of the range or partition.
     pub(super) async fn next(&mut self) -> Result<Option<Excerpt>, Failure> {
         loop {
-            // All visitors share one thread.
+            // Yield regularly, because all console requests share one thread.
             tokio::task::consume_budget().await;
             match self.records.as_mut().and_then(Iterator::next).transpose()? {
                 Some(record) if record.offset.0 < self.range.start => continue,
@@ -70,7 +71,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether the partition had more.
+    /// Fetches the next batches. Returns false if the partition has no more records.
     async fn fetch(&mut self) -> Result<bool, Failure> {
         if let Some(records) = self.in_place() {
             self.next_fetch.offset = records.header().next_offset();
@@ -81,12 +82,12 @@ impl<'a> Reader<'a> {
         let leader = self.visitor.console.view.image().leader(topic, *index);
         let leader = leader
             .ok_or_else(|| Failure::unavailable(format!("Partition {index} of {topic} has no leader.")))?;
-        let asked = self.next_fetch;
-        let (offset, batches) = self.visitor.admin().read_batches(leader, &self.partition, asked).await?;
+        let request = self.next_fetch;
+        let (offset, batches) = self.visitor.admin().read_batches(leader, &self.partition, request).await?;
         self.next_fetch =
-            BatchRead { offset, bytes_max: (asked.bytes_max * 2).min(FETCH_BYTES_MAX), ..asked };
+            BatchRead { offset, bytes_max: (request.bytes_max * 2).min(FETCH_BYTES_MAX), ..request };
         self.batches = batches.into_iter();
-        Ok(offset > asked.offset)
+        Ok(offset > request.offset)
     }
 
     fn in_place(&self) -> Option<Excerpts> {

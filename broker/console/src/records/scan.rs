@@ -1,8 +1,9 @@
-//! Fills one page with the matching records of all partitions, in the order of time.
+//! Fills one page with the matching records of all partitions, ordered by timestamp.
 //!
-//! Partitions take turns, each reading a window of offsets that doubles while it is quick. The page keeps the best rows so far. A
-//! partition is finished for this page once one of its rows finds no room, and the next page resumes at that row. Timestamps may go
-//! back within a partition; ranks do not, so the pages of a search have every record exactly once.
+//! Partitions are read round-robin, one window of offsets at a time. A partition's window doubles as long as reads are fast. The
+//! page keeps the best-ranked rows so far. Once a row of a partition no longer fits, that partition is finished for this page,
+//! and the next page resumes at that row. Timestamps can decrease within a partition, but ranks cannot, so every record appears
+//! on exactly one page.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -17,22 +18,22 @@ use crate::failure::Failure;
 use crate::page::ROWS_MAX;
 use crate::user::Visitor;
 
-/// No window begins after this time.
+/// No new window is started after this time.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
-/// A window that takes longer does not grow.
+/// A window is not doubled if reading it took longer than this.
 const WINDOW_TIME: Duration = Duration::from_millis(50);
-/// One row more than a page shows that the partition has more.
+/// One row more than a page holds, to detect that the partition has more rows.
 const WINDOW_ROWS: usize = ROWS_MAX + 1;
 
-/// Time, partition and offset, negated for a backward search.
+/// Sort key of a row: timestamp, partition and offset. Timestamp and offset are negated in a backward search.
 type Rank = (i64, PartitionIndex, i64);
 
-/// The progress in one partition.
+/// The scan position in one partition.
 struct Cursor {
-    /// Offsets that are neither on the page nor known not to match.
+    /// Offsets still to scan: they are not on the page and may match the filter.
     left: Range<i64>,
     window: i64,
-    /// The time in the rank of its last row.
+    /// The timestamp in the rank of the partition's last row.
     time: i64,
     is_finished: bool,
 }
@@ -42,15 +43,15 @@ pub(super) struct Scan<'a> {
     search: &'a Search,
     cursors: BTreeMap<PartitionIndex, Cursor>,
     rows: BTreeMap<Rank, Excerpt>,
-    /// Records that were compared with the filter.
+    /// Number of records that were compared with the filter.
     pub(super) searched: usize,
 }
 
 impl<'a> Scan<'a> {
-    pub(super) async fn run(visitor: &'a Visitor, search: &'a Search) -> Result<Self, Failure> {
+    pub(super) async fn run(user: &'a Visitor, search: &'a Search) -> Result<Self, Failure> {
         let cursor = |left| Cursor { left, window: WINDOW_ROWS as i64, time: i64::MIN, is_finished: false };
         let cursors = search.ranges.iter().map(|(index, range)| (*index, cursor(range.clone()))).collect();
-        let mut scan = Self { visitor, search, cursors, rows: BTreeMap::new(), searched: 0 };
+        let mut scan = Self { visitor: user, search, cursors, rows: BTreeMap::new(), searched: 0 };
         let (likely, others): (VecDeque<_>, _) =
             search.ranges.keys().copied().partition(|index| search.likely.contains(index));
         let deadline = Instant::now() + SEARCH_MAX;
@@ -66,12 +67,12 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// The rows of the page, without their headers.
+    /// Returns the rows of the page, without record headers.
     pub(super) fn rows(&self) -> Vec<(PartitionIndex, &Excerpt)> {
         self.rows.iter().map(|((_, partition, _), record)| (*partition, record)).collect()
     }
 
-    /// Where the next page begins, in each partition that has more.
+    /// Returns the start position of the next page for each partition that has more records.
     pub(super) fn rest(&self) -> impl Iterator<Item = (PartitionIndex, i64)> {
         let open = self.cursors.iter().filter(|(_, cursor)| !cursor.left.is_empty());
         open.map(|(index, cursor)| {
@@ -80,7 +81,7 @@ impl<'a> Scan<'a> {
     }
 
     async fn read_window(&mut self, index: PartitionIndex, deadline: Instant) -> Result<(), Failure> {
-        let (search, began) = (self.search, Instant::now());
+        let (search, started_at) = (self.search, Instant::now());
         let Cursor { left, window, .. } = &self.cursors[&index];
         let (length, is_first) = ((*window).min(left.end - left.start), *window == WINDOW_ROWS as i64);
         let mut range =
@@ -89,7 +90,8 @@ impl<'a> Scan<'a> {
         let mut reader = Reader::new(self.visitor, (search.topic.clone(), index), range.clone(), mode);
         let mut found = VecDeque::new();
         while let Some(record) = reader.next().await? {
-            // A window that grew over a compacted gap can be huge. The first one always ends, so that every page makes progress.
+            // A window that grew across a compacted gap can be huge. The first window is always completed, so every page makes
+            // progress.
             if !is_first && Instant::now() > deadline {
                 return Ok(());
             }
@@ -110,7 +112,7 @@ impl<'a> Scan<'a> {
         let cursor = self.cursor(index);
         cursor.left =
             if search.is_backward { cursor.left.start..range.start } else { range.end..cursor.left.end };
-        if began.elapsed() < WINDOW_TIME {
+        if started_at.elapsed() < WINDOW_TIME {
             cursor.window = cursor.window.saturating_mul(2);
         }
         found.into_iter().for_each(|record| self.offer(index, record));
@@ -141,7 +143,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// A copy, because a slice would keep its whole batch in memory.
+/// Copies the key and value, because a slice would keep the whole batch in memory.
 fn detached(record: &Excerpt) -> Excerpt {
     let copy = |field: &Field| Field {
         bytes: Bytes::copy_from_slice(&field.bytes[..field.bytes.len().min(FIELD_BYTES_MAX)]),

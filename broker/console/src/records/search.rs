@@ -1,4 +1,4 @@
-//! Which records a request asks for: a range of offsets in each partition, and a filter.
+//! Parses the record search of a request: an offset range for each partition, and a filter.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,37 +22,37 @@ pub(super) type Ranges = BTreeMap<PartitionIndex, Range<i64>>;
 pub(super) struct Search {
     pub(super) topic: String,
     pub(super) ranges: Ranges,
-    /// Partitions without a leader, which are left out.
+    /// Partitions without a leader. The search skips them.
     pub(super) offline: Vec<i32>,
-    /// The partitions in which Java and librdkafka put the wanted key.
+    /// The partitions that the Java and librdkafka partitioners choose for the searched key.
     pub(super) likely: Vec<PartitionIndex>,
     /// Whether the newest records come first.
     pub(super) is_backward: bool,
     pub(super) read_committed: bool,
     key: Option<Bytes>,
     text: Option<Finder<'static>>,
-    /// A name, and the value if one is wanted.
+    /// The header name to match, and optionally its value.
     header: Option<(String, Option<String>)>,
 }
 
 impl Search {
-    pub(super) async fn of(visitor: &Visitor) -> Result<Self, Failure> {
-        let (fields, topic) = (&visitor.fields, visitor.topic("topic", Operation::Read)?);
+    pub(super) async fn of(user: &Visitor) -> Result<Self, Failure> {
+        let (fields, topic) = (&user.fields, user.topic("topic", Operation::Read)?);
         let chosen = fields.optional("partition")?.map(PartitionIndex);
         if let Some(index) = chosen.filter(|index| topic.partition(*index).is_none()) {
             return Err(Failure::missing(format!("{} has no partition {index}.", topic.name)));
         }
-        let (led, offline): (Vec<_>, Vec<_>) = topic
+        let (online, offline): (Vec<_>, Vec<_>) = topic
             .partitions()
             .filter(|(index, _)| chosen.is_none_or(|chosen| chosen == *index))
             .partition(|(_, partition)| partition.leader != NodeId::NONE);
-        let given = |name| Some(fields.exact(name)).filter(|text| !text.is_empty());
+        let non_empty = |name| Some(fields.exact(name)).filter(|text| !text.is_empty());
         let keyed = ProducerRecord {
-            key: given("key").map(|key| key.to_owned().into()),
+            key: non_empty("key").map(|key| key.to_owned().into()),
             ..ProducerRecord::default()
         };
         let likely = [Partitioner::Java, Partitioner::Librdkafka]
-            .map(|rule| rule.partition(&keyed, topic.partitions().count()));
+            .map(|partitioner| partitioner.partition(&keyed, topic.partitions().count()));
         let mut search = Self {
             topic: topic.name.to_string(),
             ranges: Ranges::new(),
@@ -61,32 +61,33 @@ impl Search {
             is_backward: fields.choice("from", &STARTS)? == "newest",
             read_committed: !fields.is_on("uncommitted"),
             key: keyed.key,
-            text: given("text").map(|text| Finder::new(text).into_owned()),
-            header: given("header").map(|header| match header.split_once('=') {
+            text: non_empty("text").map(|text| Finder::new(text).into_owned()),
+            header: non_empty("header").map(|header| match header.split_once('=') {
                 Some((name, value)) => (name.trim().to_owned(), Some(value.trim().to_owned())),
                 None => (header.trim().to_owned(), None),
             }),
         };
-        search.ranges = search.stored(visitor, led.iter().map(|(index, _)| *index).collect()).await?;
+        search.ranges = search.stored(user, online.iter().map(|(index, _)| *index).collect()).await?;
         search.narrow(fields)?;
         Ok(search)
     }
 
-    /// The offsets that the partitions have, from the wanted start on.
-    async fn stored(&self, visitor: &Visitor, partitions: Vec<PartitionIndex>) -> Result<Ranges, Failure> {
+    /// Returns the offset range of each partition, from the requested start to the end offset.
+    async fn stored(&self, user: &Visitor, partitions: Vec<PartitionIndex>) -> Result<Ranges, Failure> {
         let keys: Vec<_> = partitions.iter().map(|index| (self.topic.clone(), *index)).collect();
-        let (spec, lowest) = match visitor.fields.choice("from", &STARTS)? {
-            "time" => (OffsetSpec::At(visitor.fields.time("start")?), 0),
-            "offset" => (OffsetSpec::Earliest, visitor.fields.required("start")?),
+        let (spec, lowest) = match user.fields.choice("from", &STARTS)? {
+            "time" => (OffsetSpec::At(user.fields.time("start")?), 0),
+            "offset" => (OffsetSpec::Earliest, user.fields.required("start")?),
             _ => (OffsetSpec::Earliest, 0),
         };
-        let starts = offsets(visitor, &keys, spec, self.read_committed).await?;
-        let ends = offsets(visitor, &keys, OffsetSpec::Latest, self.read_committed).await?;
+        let starts = offsets(user, &keys, spec, self.read_committed).await?;
+        let ends = offsets(user, &keys, OffsetSpec::Latest, self.read_committed).await?;
         let ranges = starts.into_iter().zip(ends).map(|(start, end)| start.max(lowest).min(end)..end);
         Ok(partitions.into_iter().zip(ranges).collect())
     }
 
-    /// `at` goes on where a page has ended, and names only unfinished partitions. `after` leaves out what a live tail has shown.
+    /// Narrows the ranges by two fields. `at` resumes after the previous page and lists only unfinished partitions. `after` skips
+    /// the records that a live tail has already shown.
     fn narrow(&mut self, fields: &Fields) -> Result<(), Failure> {
         let (at, after) = (places(fields, "at")?, places(fields, "after")?);
         self.ranges.retain(|index, _| at.is_empty() || at.contains_key(index));
@@ -105,8 +106,8 @@ impl Search {
     }
 
     pub(super) fn matches(&self, record: &Excerpt) -> bool {
-        let is = |field: Option<&Field>, wanted: &[u8]| {
-            field.is_some_and(|it| it.is_whole() && it.bytes == wanted)
+        let is = |field: Option<&Field>, expected: &[u8]| {
+            field.is_some_and(|it| it.is_whole() && it.bytes == expected)
         };
         let has_header = |(name, value): &(String, Option<String>)| {
             let mut named = record.headers.iter().filter(|header| is(Some(&header.0), name.as_bytes()));
@@ -127,16 +128,16 @@ impl Search {
     }
 }
 
-/// Offsets as `partition-offset`, separated by dots: neither sign grows in an address.
-pub(super) fn places_text(places: impl Iterator<Item = (PartitionIndex, i64)>) -> String {
-    places.map(|(partition, offset)| format!("{partition}-{offset}")).collect::<Vec<_>>().join(".")
+/// Formats positions as `partition-offset`, separated by dots. Neither separator needs percent-encoding in a URL.
+pub(super) fn places_text(positions: impl Iterator<Item = (PartitionIndex, i64)>) -> String {
+    positions.map(|(partition, offset)| format!("{partition}-{offset}")).collect::<Vec<_>>().join(".")
 }
 
 fn places(fields: &Fields, name: &str) -> Result<BTreeMap<PartitionIndex, i64>, Failure> {
-    let place = |text: &str| {
+    let parse_position = |text: &str| {
         let (partition, offset) = text.split_once('-')?;
         Some((PartitionIndex(partition.parse().ok()?), offset.parse().ok()?))
     };
-    let places = fields.text(name).split_terminator('.').map(place).collect::<Option<_>>();
-    places.ok_or_else(|| Failure::wrong(format!("{name} is no list such as 0-120.1-95.")))
+    let places = fields.text(name).split_terminator('.').map(parse_position).collect::<Option<_>>();
+    places.ok_or_else(|| Failure::wrong(format!("{name} must be a list such as 0-120.1-95.")))
 }

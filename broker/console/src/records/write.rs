@@ -1,4 +1,4 @@
-//! Writes records as the visitor: one from a form, a copy of a stored one, or those of a file.
+//! Produces records with the console user's credentials: one record from a form, a copy of a stored record, or an imported file.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::user::Visitor;
 
 const PARTITIONERS: [&str; 2] = ["Java", "librdkafka"];
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Room for the largest record that the console can read.
+/// Producer buffer size, large enough for the largest record that the console can read.
 const BUFFER_BYTES: usize = 128 << 20;
 const NOTHING_WRITTEN: &str = "Nothing was written.";
 
@@ -28,13 +28,13 @@ pub(crate) struct Writing {
     topic: String,
 }
 
-pub(crate) async fn show(visitor: Visitor) -> Result<Writing, Failure> {
-    Ok(Writing { topic: visitor.topic("topic", Operation::Describe)?.name.to_string() })
+pub(crate) async fn show(user: Visitor) -> Result<Writing, Failure> {
+    Ok(Writing { topic: user.topic("topic", Operation::Describe)?.name.to_string() })
 }
 
-pub(crate) async fn produce(visitor: Visitor) -> Result<Done, Failure> {
-    let fields = &visitor.fields;
-    // Browsers send every line end of a form as CR LF. A program has no token, and gets its bytes as they are.
+pub(crate) async fn produce(user: Visitor) -> Result<Done, Failure> {
+    let fields = &user.fields;
+    // Browsers send each newline in a form as CR LF. Requests without a form token come from programs and are not changed.
     let value = if fields.text("token").is_empty() {
         fields.exact("value").to_owned()
     } else {
@@ -51,15 +51,15 @@ pub(crate) async fn produce(visitor: Visitor) -> Result<Done, Failure> {
             .collect(),
         ..ProducerRecord::default()
     };
-    send(&visitor, visitor.topic("topic", Operation::Write)?, vec![record]).await
+    send(&user, user.topic("topic", Operation::Write)?, vec![record]).await
 }
 
-/// In its own topic the copy goes to the partition of the original, whatever rule put it there.
-pub(crate) async fn replay(visitor: Visitor) -> Result<Done, Failure> {
-    let fields = &visitor.fields;
+/// Produces a copy of a record. Within the same topic, the copy goes to the original's partition, regardless of the partitioner.
+pub(crate) async fn replay(user: Visitor) -> Result<Done, Failure> {
+    let fields = &user.fields;
     let target =
-        visitor.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;
-    let original = one::read(&visitor, true).await?;
+        user.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;
+    let original = one::read(&user, true).await?;
     let headers = lines::all_headers(&original)?
         .map(|(name, value)| (name, value.map(|it| it.bytes.clone())))
         .collect();
@@ -73,23 +73,23 @@ pub(crate) async fn replay(visitor: Visitor) -> Result<Done, Failure> {
         headers,
         ..ProducerRecord::default()
     };
-    send(&visitor, target, vec![record]).await
+    send(&user, target, vec![record]).await
 }
 
-pub(crate) async fn import(visitor: Visitor) -> Result<Done, Failure> {
-    let topic = visitor.topic("topic", Operation::Write)?;
+pub(crate) async fn import(user: Visitor) -> Result<Done, Failure> {
+    let topic = user.topic("topic", Operation::Write)?;
     let mut records =
-        lines::parse(visitor.fields.exact("file")).map_err(|failure| failure.after(NOTHING_WRITTEN))?;
+        lines::parse(user.fields.exact("file")).map_err(|failure| failure.after(NOTHING_WRITTEN))?;
     if records.is_empty() {
         return Err(Failure::wrong("The file has no records."));
     }
-    if !visitor.fields.is_on("keep") {
+    if !user.fields.is_on("keep") {
         records.iter_mut().for_each(|record| (record.partition, record.timestamp) = (None, None));
     }
-    send(&visitor, topic, records).await
+    send(&user, topic, records).await
 }
 
-async fn send(visitor: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord>) -> Result<Done, Failure> {
+async fn send(user: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord>) -> Result<Done, Failure> {
     if let Some(index) =
         records.iter().filter_map(|record| record.partition).find(|index| topic.partition(*index).is_none())
     {
@@ -97,7 +97,7 @@ async fn send(visitor: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord
             Failure::wrong(format!("{} has no partition {index}.", topic.name)).after(NOTHING_WRITTEN)
         );
     }
-    let is_java = visitor.fields.choice("partitioner", &PARTITIONERS)? == PARTITIONERS[0];
+    let is_java = user.fields.choice("partitioner", &PARTITIONERS)? == PARTITIONERS[0];
     let options = ProducerOptions {
         partitioner: if is_java { Partitioner::Java } else { Partitioner::Librdkafka },
         block_timeout: DELIVERY_TIMEOUT,
@@ -105,7 +105,7 @@ async fn send(visitor: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord
         buffer_bytes: BUFFER_BYTES,
         ..ProducerOptions::default()
     };
-    let (producer, count) = (Producer::new(visitor.admin().clone(), options), records.len());
+    let (producer, count) = (Producer::new(user.admin().clone(), options), records.len());
     let (mut deliveries, mut delivered, mut first_failure) = (Vec::new(), Vec::new(), None);
     for record in records {
         deliveries.push(producer.send(ProducerRecord { topic: topic.name.to_string(), ..record }).await);
@@ -116,7 +116,7 @@ async fn send(visitor: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord
     producer.flush().await;
     for (number, delivery) in (1..).zip(deliveries) {
         match async { delivery?.outcome().await }.await {
-            Ok(place) => delivered.push(place),
+            Ok(position) => delivered.push(position),
             Err(error) => first_failure = first_failure.or(Some((number, Failure::from(error)))),
         }
     }
@@ -139,14 +139,14 @@ impl Page for Writing {
     }
 
     fn body(&self, forms: &Forms) -> Markup {
-        let partitioner = forms.select("Place keys like", "partitioner", &PARTITIONERS);
+        let partitioner = forms.select("Partitioner", "partitioner", &PARTITIONERS);
         let record = html! {
             (forms.input("Key", "key", "none"))
-            (forms.input("Partition", "partition", "by the key"))
+            (forms.input("Partition", "partition", "chosen by key"))
             (partitioner)
             (forms.checkbox("Tombstone", "tombstone"))
             (textarea("Value", "value"))
-            (textarea("Headers, one name=value a line", "headers"))
+            (textarea("Headers, one name=value per line", "headers"))
         };
         let file = html! {
             label { "File of JSON Lines, up to " (size(BODY_BYTES_MAX as u64)) input type="file" name="file" required; }

@@ -1,4 +1,4 @@
-//! One survey: asks each broker in small requests, so that none of them holds up the broker's other clients.
+//! Collects cluster statistics. Each broker is queried with small requests, so that its other clients are not delayed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use super::{Disk, GroupFigures, PartitionFigures, Survey, TopicFigures, TopicLag
 use crate::series::{self, Series};
 
 const PARTITIONS_PER_REQUEST_MAX: usize = 200;
-/// Topics, and topics of groups, that have a graph each. A series takes up to 4 KiB.
+/// Maximum number of time series for topic rates, and separately for group lag. A series takes up to 4 KiB.
 const SERIES_MAX: usize = 2500;
 
 struct Collector<'a> {
@@ -24,14 +24,14 @@ struct Collector<'a> {
     lag_series: usize,
 }
 
-pub(super) async fn survey(admin: &Admin, image: &MetadataImage, former: &Survey) -> Survey {
-    let began = Instant::now();
+pub(super) async fn survey(admin: &Admin, image: &MetadataImage, previous: &Survey) -> Survey {
+    let started_at = Instant::now();
     let topics = image.topics().map(|topic| {
         let partitions = topic.partitions().map(|_| PartitionFigures::default()).collect();
         (topic.id, TopicFigures { partitions, ..TopicFigures::default() })
     });
-    let next = Survey { began: Some(began), topics: topics.collect(), ..Survey::default() };
-    let mut collector = Collector { admin, image, former, next, now: series::now(), lag_series: 0 };
+    let next = Survey { began: Some(started_at), topics: topics.collect(), ..Survey::default() };
+    let mut collector = Collector { admin, image, former: previous, next, now: series::now(), lag_series: 0 };
     let brokers: Vec<_> = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     for &broker in &brokers {
         if let Err(error) = collector.partitions(broker).await {
@@ -43,12 +43,12 @@ pub(super) async fn survey(admin: &Admin, image: &MetadataImage, former: &Survey
             collector.next.failures.insert(broker, error.to_string());
         }
     }
-    if let Some(earlier) = former.began {
-        collector.rates(began.duration_since(earlier).as_secs_f64());
+    if let Some(earlier) = previous.began {
+        collector.rates(started_at.duration_since(earlier).as_secs_f64());
     }
     collector.keep_missed_groups();
     collector.totals();
-    Survey { took: began.elapsed(), ..collector.next }
+    Survey { took: started_at.elapsed(), ..collector.next }
 }
 
 impl Collector<'_> {
@@ -70,14 +70,14 @@ impl Collector<'_> {
         }
         let hosted: Vec<_> = dirs.into_iter().flat_map(|dir| dir.partitions).collect();
         for chunk in hosted.chunks(PARTITIONS_PER_REQUEST_MAX) {
-            let mut led = BTreeMap::new();
+            let mut offset_specs = BTreeMap::new();
             for (key, size) in chunk {
                 self.partition(key).into_iter().for_each(|partition| partition.sizes.push((broker, *size)));
                 if self.image.leader(&key.0, key.1) == Some(broker) {
-                    led.insert(key.clone(), OffsetSpec::Latest);
+                    offset_specs.insert(key.clone(), OffsetSpec::Latest);
                 }
             }
-            for (key, found) in self.admin.list_offsets(&led, false).await? {
+            for (key, found) in self.admin.list_offsets(&offset_specs, false).await? {
                 if let (Some(partition), Ok(found)) = (self.partition(&key), found) {
                     partition.end = Some(found.offset.0);
                 }
@@ -87,15 +87,16 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// The metadata does not show that the only replica of a partition cannot create its log.
+    /// Finds the partitions that `broker` leads but has no log for. The metadata does not show when the only replica of a
+    /// partition fails to create its log.
     fn find_logs_missing_on(&mut self, broker: NodeId) {
         for topic in self.image.topics() {
-            let Some(figures) = self.next.topics.get_mut(&topic.id) else { continue };
-            for ((index, partition), figures) in topic.partitions().zip(&mut figures.partitions) {
-                if partition.leader == broker && figures.sizes.iter().all(|(node, _)| *node != broker) {
-                    figures.unlisted_by = Some(broker);
+            let Some(stats) = self.next.topics.get_mut(&topic.id) else { continue };
+            for ((index, partition), stats) in topic.partitions().zip(&mut stats.partitions) {
+                if partition.leader == broker && stats.sizes.iter().all(|(node, _)| *node != broker) {
+                    stats.unlisted_by = Some(broker);
                     let before = self.former.partition(topic.id, index.0).and_then(|it| it.unlisted_by);
-                    figures.leader_without_log = before.filter(|node| *node == broker);
+                    stats.leader_without_log = before.filter(|node| *node == broker);
                 }
             }
         }
@@ -125,16 +126,16 @@ impl Collector<'_> {
             let sum = sums.entry(key.0).or_insert(Some(0));
             *sum = sum.zip(end).map(|(sum, end)| sum + committed.lag(end));
         }
-        let former = self.former.groups.get(group);
+        let previous = self.former.groups.get(group);
         let with_history = |(topic, lag): (String, Option<i64>)| {
             let (topic, mut history) = (ByteString::from(topic), Series::default());
             if self.lag_series < SERIES_MAX {
-                history = former
+                history = previous
                     .and_then(|it| it.of_topic(&topic))
                     .map(|it| it.history.clone())
                     .unwrap_or_default();
                 lag.into_iter().for_each(|lag| history.push(self.now, lag as f64));
-                // A lag that stands still costs next to nothing.
+                // A constant lag needs only two points, so it does not count towards the limit.
                 self.lag_series += usize::from(history.points().len() > 2);
             }
             TopicLag { topic, lag, history }
@@ -142,7 +143,7 @@ impl Collector<'_> {
         sums.into_iter().map(with_history).collect()
     }
 
-    /// The groups of a coordinator that did not answer keep their graphs.
+    /// Keeps the lag history of groups whose coordinator did not respond.
     fn keep_missed_groups(&mut self) {
         for (id, group) in self.former.groups.iter().filter(|_| !self.next.failures.is_empty()) {
             let unknown =
@@ -158,17 +159,17 @@ impl Collector<'_> {
     fn rates(&mut self, seconds: f64) {
         let mut series = 0;
         for id in self.image.topics().map(|topic| topic.id) {
-            let (Some(topic), Some(former)) = (self.next.topics.get_mut(&id), self.former.topics.get(&id))
+            let (Some(topic), Some(previous)) = (self.next.topics.get_mut(&id), self.former.topics.get(&id))
             else {
                 continue;
             };
-            let pairs = topic.partitions.iter().zip(&former.partitions);
+            let pairs = topic.partitions.iter().zip(&previous.partitions);
             let written = pairs.filter_map(|(later, earlier)| Some((later.end? - earlier.end?).max(0)));
             let Some(written) = written.reduce(i64::saturating_add) else { continue };
             let rate = *topic.rate.insert(written as f64 / seconds);
-            if (written > 0 || former.rates.highest() > 0.0) && series < SERIES_MAX {
+            if (written > 0 || previous.rates.highest() > 0.0) && series < SERIES_MAX {
                 series += 1;
-                topic.rates = former.rates.clone();
+                topic.rates = previous.rates.clone();
                 topic.rates.push(self.now, rate);
             }
         }

@@ -1,4 +1,4 @@
-//! Creates, grows and deletes topics.
+//! Handlers that create topics, add partitions and delete topics.
 
 use maud::{Markup, html};
 use milena_client::admin::{ConfigResource, NewTopic};
@@ -11,58 +11,58 @@ use crate::page::{Page, link};
 use crate::route::Done;
 use crate::user::Visitor;
 
-/// The form for a new topic, with the defaults of this broker if the visitor may see them.
+/// The form for a new topic. It shows this broker's defaults if the user is allowed to see them.
 #[derive(Debug, Serialize)]
 pub(crate) struct Creation {
     partitions: Option<String>,
     replicas: Option<String>,
 }
 
-pub(crate) async fn new(visitor: Visitor) -> Result<Creation, Failure> {
-    if !visitor.has(Operation::DescribeConfigs, Kind::Cluster, &CLUSTER) {
+pub(crate) async fn new(user: Visitor) -> Result<Creation, Failure> {
+    if !user.has(Operation::DescribeConfigs, Kind::Cluster, &CLUSTER) {
         return Ok(Creation { partitions: None, replicas: None });
     }
     let keys = ["num.partitions", "default.replication.factor"];
-    let broker = [ConfigResource::broker(visitor.console.settings.node)];
-    let described = visitor.admin().describe_config_keys(&broker, Some(&keys)).await?;
+    let broker = [ConfigResource::broker(user.console.settings.node)];
+    let described = user.admin().describe_config_keys(&broker, Some(&keys)).await?;
     let [partitions, replicas] = keys.map(|key| described.values().flatten().next()?.get(key)?.value.clone());
     Ok(Creation { partitions, replicas })
 }
 
-pub(crate) async fn create(visitor: Visitor) -> Result<Done, Failure> {
-    let fields = &visitor.fields;
+pub(crate) async fn create(user: Visitor) -> Result<Done, Failure> {
+    let fields = &user.fields;
     let topic = NewTopic {
         name: fields.required("name")?,
         partitions: fields.optional("partitions")?,
         replication_factor: fields.optional("replicas")?,
         configs: fields.lines("configuration")?.into_iter().collect(),
     };
-    require_on_cluster_or_topic(&visitor, Operation::Create, &topic.name)?;
+    require_on_cluster_or_topic(&user, Operation::Create, &topic.name)?;
     let see = link("topic", &[("name", &topic.name)]);
-    all_done(visitor.admin().create_topics(&[topic], false).await?.into_values())?;
+    all_done(user.admin().create_topics(&[topic], false).await?.into_values())?;
     Ok(Done { see })
 }
 
-pub(crate) async fn grow(visitor: Visitor) -> Result<Done, Failure> {
-    let name = visitor.topic("name", Operation::Alter)?.name.to_string();
-    let counts = [(name.clone(), visitor.fields.required("partitions")?)].into();
-    all_done(visitor.admin().create_partitions(&counts).await?.into_values())?;
+pub(crate) async fn grow(user: Visitor) -> Result<Done, Failure> {
+    let name = user.topic("name", Operation::Alter)?.name.to_string();
+    let counts = [(name.clone(), user.fields.required("partitions")?)].into();
+    all_done(user.admin().create_partitions(&counts).await?.into_values())?;
     Ok(Done { see: link("topic", &[("name", &name)]) })
 }
 
-pub(crate) async fn delete(visitor: Visitor) -> Result<Done, Failure> {
-    let name: String = visitor.fields.required("name")?;
-    require_on_cluster_or_topic(&visitor, Operation::Delete, &name)?;
-    visitor.fields.confirms(&name)?;
-    all_done(visitor.admin().delete_topics(&[name]).await?.into_values())?;
+pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+    let name: String = user.fields.required("name")?;
+    require_on_cluster_or_topic(&user, Operation::Delete, &name)?;
+    user.fields.confirms(&name)?;
+    all_done(user.admin().delete_topics(&[name]).await?.into_values())?;
     Ok(Done { see: link("topics", &[]) })
 }
 
-fn require_on_cluster_or_topic(visitor: &Visitor, operation: Operation, topic: &str) -> Result<(), Failure> {
-    if visitor.has(operation, Kind::Cluster, &CLUSTER) {
+fn require_on_cluster_or_topic(user: &Visitor, operation: Operation, topic: &str) -> Result<(), Failure> {
+    if user.has(operation, Kind::Cluster, &CLUSTER) {
         Ok(())
     } else {
-        visitor.require(operation, Kind::Topic, topic)
+        user.require(operation, Kind::Topic, topic)
     }
 }
 
@@ -76,7 +76,7 @@ impl Page for Creation {
             (forms.input("Name", "name", ""))
             (forms.input("Partitions", "partitions", self.partitions.as_deref().unwrap_or("default")))
             (forms.input("Replicas", "replicas", self.replicas.as_deref().unwrap_or("default")))
-            (textarea("Configuration, one key=value a line", "configuration"))
+            (textarea("Configuration, one key=value per line", "configuration"))
         };
         html! { (forms.read_only_note()) (forms.post("create-topic", "Create", &controls)) }
     }

@@ -1,39 +1,40 @@
-//! A table by the place of a rule. The places that cover a resource are found by hashes, so their number does not matter.
+//! An index of values by principal and resource pattern. Lookups use hash maps, so their cost does not depend on the number of
+//! entries.
 
 use bytestring::ByteString;
 use imbl::{HashMap, OrdMap};
 
 use super::{ANY, Kind, LITERAL, PREFIXED, Place};
 
-/// See the file.
+/// Maps each principal and resource pattern to a value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Places<T: Clone>(HashMap<(ByteString, i8), Names<T>>);
 
-/// The places of one principal and one kind of resource.
+/// The entries for one principal and one resource type.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Names<T: Clone> {
     literal: HashMap<ByteString, (Place, T)>,
-    /// By the length of the prefix.
+    /// Prefixed patterns, grouped by prefix length.
     prefixed: OrdMap<usize, HashMap<ByteString, (Place, T)>>,
 }
 
 impl<T: Clone + Default + PartialEq> Places<T> {
-    /// Changes the value of a place. A place with the default value is not stored.
-    pub(super) fn change(&mut self, place: &Place, change: impl FnOnce(&mut T)) {
-        if ![LITERAL, PREFIXED].contains(&place.pattern) {
+    /// Updates the value of a key. Removes the entry if the new value is the default.
+    pub(super) fn change(&mut self, acl_key: &Place, change: impl FnOnce(&mut T)) {
+        if ![LITERAL, PREFIXED].contains(&acl_key.pattern) {
             return;
         }
-        let (key, length) = ((place.principal.clone(), place.kind), place.name.len());
+        let (key, length) = ((acl_key.principal.clone(), acl_key.kind), acl_key.name.len());
         let names = self.0.entry(key.clone()).or_default();
-        let table = if place.pattern == LITERAL {
+        let table = if acl_key.pattern == LITERAL {
             &mut names.literal
         } else {
             names.prefixed.entry(length).or_default()
         };
-        let mut value = table.remove(&place.name).map(|(_, value)| value).unwrap_or_default();
+        let mut value = table.remove(&acl_key.name).map(|(_, value)| value).unwrap_or_default();
         change(&mut value);
         if value != T::default() {
-            table.insert(place.name.clone(), (place.clone(), value));
+            table.insert(acl_key.name.clone(), (acl_key.clone(), value));
         }
         if names.prefixed.get(&length).is_some_and(HashMap::is_empty) {
             names.prefixed.remove(&length);
@@ -43,7 +44,7 @@ impl<T: Clone + Default + PartialEq> Places<T> {
         }
     }
 
-    /// The places of a principal and a kind, in no order.
+    /// Returns all entries for a principal and resource type, in unspecified order.
     pub(super) fn all(
         &self,
         principal: &ByteString,
@@ -53,7 +54,7 @@ impl<T: Clone + Default + PartialEq> Places<T> {
         names.flat_map(|names| names.prefixed.values().chain([&names.literal]).flat_map(HashMap::values))
     }
 
-    /// The places that cover a resource: its name, `*`, and every beginning of its name.
+    /// Returns the entries that match a resource: its literal name, `*`, and every prefix of its name.
     pub(super) fn covering<'a>(
         &'a self,
         principal: &ByteString,

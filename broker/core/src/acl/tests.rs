@@ -1,4 +1,4 @@
-//! What rules allow, and how they are found.
+//! Tests of ACL evaluation and lookup.
 
 use core::net::Ipv4Addr;
 
@@ -9,7 +9,7 @@ use super::*;
 
 const HOME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// `allow User:alice read topic orders [host]`; a name that ends in `~` is a beginning.
+/// Parses `allow User:alice read topic orders [host]`. A name that ends in `~` is a prefix.
 fn record(text: &str) -> AccessControlEntryRecord {
     let words: Vec<&str> = text.split(' ').collect();
     let operations =
@@ -29,18 +29,18 @@ fn record(text: &str) -> AccessControlEntryRecord {
 }
 
 fn rules(lines: &[&str]) -> Rules {
-    let mut rules = Rules::default();
-    lines.iter().for_each(|line| rules.add(&record(line)));
-    rules
+    let mut acls = Rules::default();
+    lines.iter().for_each(|line| acls.add(&record(line)));
+    acls
 }
 
-fn judged(rules: &Rules, principal: &str, operation: Operation, topic: &str) -> Verdict {
-    rules.judge((&principal.into(), HOME), operation, (Kind::Topic, &topic.into()))
+fn judged(acls: &Rules, principal: &str, operation: Operation, topic: &str) -> Verdict {
+    acls.judge((&principal.into(), HOME), operation, (Kind::Topic, &topic.into()))
 }
 
 #[test]
 fn a_denial_wins_and_what_nobody_allows_is_denied() {
-    let rules = rules(&[
+    let acls = rules(&[
         "allow User:alice read topic orders",
         "allow User:alice write topic or~",
         "deny User:alice write topic orders",
@@ -62,48 +62,48 @@ fn a_denial_wins_and_what_nobody_allows_is_denied() {
         ("User:Alice", Read, "orders", Verdict::Denied),
     ] {
         assert_eq!(
-            judged(&rules, principal, operation, topic),
+            judged(&acls, principal, operation, topic),
             expected,
             "{principal} {operation:?} {topic}"
         );
     }
     let from = |address: &str| {
         let bob = (&"User:bob".into(), address.parse().unwrap());
-        rules.judge(bob, Read, (Kind::Topic, &"orders".into()))
+        acls.judge(bob, Read, (Kind::Topic, &"orders".into()))
     };
     assert_eq!(
         [from("10.0.0.1"), from("::ffff:10.0.0.1"), from("10.0.0.2")].map(|it| it == Verdict::Allowed),
         [true, true, false]
     );
-    let group = rules.judge((&"User:alice".into(), HOME), Read, (Kind::Group, &"orders".into()));
+    let group = acls.judge((&"User:alice".into(), HOME), Read, (Kind::Group, &"orders".into()));
     assert_eq!(group, Verdict::Unruled);
 }
 
-/// Beginnings of a name lie between others that share some letters with it.
+/// The matching prefixes are mixed with other names that share their first letters.
 #[test]
 fn every_beginning_of_a_name_is_found() {
     let names = ["a", "ab", "abc", "abd", "abcd", "abce", "abzz", "b", "ä", "äb", "", "abcde"];
     for skipped in 0..names.len() {
-        let kept: Vec<_> =
+        let prefixes: Vec<_> =
             names.iter().enumerate().filter(|(at, _)| *at != skipped).map(|(_, name)| *name).collect();
-        let mut rules = Rules::default();
-        kept.iter().for_each(|name| rules.add(&record(&format!("allow User:a read topic {name}~"))));
+        let mut acls = Rules::default();
+        prefixes.iter().for_each(|name| acls.add(&record(&format!("allow User:a read topic {name}~"))));
         for name in ["abcd", "abcde", "ab", "äbc", "c", "abzzz"] {
-            let found = rules.by_place.covering(&"User:a".into(), Kind::Topic, name).count();
-            let expected = kept.iter().filter(|kept| name.starts_with(**kept)).count();
-            assert_eq!(found, expected, "{name} among {kept:?}");
+            let found = acls.by_place.covering(&"User:a".into(), Kind::Topic, name).count();
+            let expected = prefixes.iter().filter(|prefixes| name.starts_with(**prefixes)).count();
+            assert_eq!(found, expected, "{name} among {prefixes:?}");
         }
     }
 }
 
 #[test]
 fn rules_that_go_leave_nothing_behind() {
-    let mut rules = rules(&["allow User:a read topic t", "allow User:a write topic t"]);
-    rules.remove(&record("allow User:a read topic t"));
-    assert_eq!(judged(&rules, "User:a", Read, "t"), Verdict::Denied);
-    rules.remove(&record("allow User:a write topic t"));
-    assert_eq!(rules, Rules::default());
-    assert_eq!(judged(&rules, "User:a", Read, "t"), Verdict::Unruled);
+    let mut acls = rules(&["allow User:a read topic t", "allow User:a write topic t"]);
+    acls.remove(&record("allow User:a read topic t"));
+    assert_eq!(judged(&acls, "User:a", Read, "t"), Verdict::Denied);
+    acls.remove(&record("allow User:a write topic t"));
+    assert_eq!(acls, Rules::default());
+    assert_eq!(judged(&acls, "User:a", Read, "t"), Verdict::Unruled);
 }
 
 #[test]

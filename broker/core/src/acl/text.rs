@@ -1,8 +1,8 @@
-//! Rules as people read them: `Allow User:alice from * to Write on Topic Prefixed:orders`.
+//! Formats ACLs for display: `Allow User:alice from * to Write on Topic Prefixed:orders`.
 
 use core::fmt;
 
-/// A rule, or a filter of rules, in Kafka's numbers.
+/// An ACL or ACL filter to display. The numeric fields hold Kafka's codes.
 #[derive(Debug, Clone, Copy)]
 #[allow(missing_docs, reason = "named as in Kafka's records")]
 pub struct RuleText<'a> {
@@ -25,14 +25,14 @@ impl fmt::Display for RuleText<'_> {
     }
 }
 
-/// Names of Kafka's `AclPermissionType`, from number 1 on.
+/// Names of Kafka's `AclPermissionType` values, starting at code 1.
 pub const PERMISSIONS: [&str; 3] = ["Any", "Deny", "Allow"];
-/// Names of Kafka's `ResourceType`, from number 1 on.
+/// Names of Kafka's `ResourceType` values, starting at code 1.
 pub const KINDS: [&str; 7] =
     ["Any", "Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User"];
-/// Names of Kafka's `PatternType`, from number 1 on.
+/// Names of Kafka's `PatternType` values, starting at code 1.
 pub const PATTERNS: [&str; 4] = ["Any", "Match", "Literal", "Prefixed"];
-/// Names of Kafka's `AclOperation`, from number 1 on.
+/// Names of Kafka's `AclOperation` values, starting at code 1.
 pub const OPERATIONS: [&str; 15] = [
     "Any",
     "All",
@@ -51,7 +51,7 @@ pub const OPERATIONS: [&str; 15] = [
     "TwoPhaseCommit",
 ];
 
-/// The name of a number; they begin with 1.
+/// Returns the name for a code, or `Unknown`. The first entry of `names` has code 1.
 pub fn named(names: &[&'static str], number: i8) -> &'static str {
     let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
     index.and_then(|index| names.get(index)).copied().unwrap_or("Unknown")

@@ -1,4 +1,4 @@
-//! Every broker key, in six tables by area, and the older names that feed newer ones.
+//! All broker keys, in six tables by area, and their synonyms.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -13,7 +13,7 @@ pub mod server;
 pub mod throttles;
 pub mod tier;
 
-/// Every broker key.
+/// Returns all broker keys.
 pub fn keys() -> impl Iterator<Item = &'static Key> {
     [server::KEYS, log::KEYS, quorum::KEYS, coordinators::KEYS, security::KEYS, tier::KEYS]
         .into_iter()
@@ -21,31 +21,31 @@ pub fn keys() -> impl Iterator<Item = &'static Key> {
         .copied()
 }
 
-/// The key called `name`, be it one that is only set while a broker runs.
+/// Returns the key called `name`. Also finds the keys that can only be set dynamically.
 pub fn key(name: &str) -> Option<&'static Key> {
     static BY_NAME: LazyLock<HashMap<&'static str, &'static Key>> =
         LazyLock::new(|| keys().chain(throttles::KEYS.iter().copied()).map(|key| (key.name, key)).collect());
     BY_NAME.get(name).copied()
 }
 
-/// The listener, the name without it, and the key of a name such as `listener.name.external.max.connections`: limits of
-/// connections, and everything that secures a listener. Keys of a login may be those of one mechanism:
+/// Splits a per-listener name such as `listener.name.external.max.connections` into the listener, the rest of the name, and the
+/// key. Connection limits and all security keys can be set per listener. SASL keys may also have a mechanism prefix:
 /// `listener.name.external.plain.sasl.jaas.config`.
 pub fn listener_key(name: &str) -> Option<(&str, &str, &'static Key)> {
     let (listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let limits =
         [&server::MAX_CONNECTIONS, &server::MAX_CONNECTION_CREATION_RATE, &server::NUM_NETWORK_THREADS];
-    let found =
+    let find_key =
         |name: &str| limits.into_iter().chain(security::KEYS.iter().copied()).find(|key| key.name == name);
-    let of_mechanism = || {
+    let find_mechanism_key = || {
         let (_, name) = rest.split_once('.')?;
-        found(name)
+        find_key(name)
             .filter(|key| OF_MECHANISMS.contains(&key.name) || key.name.starts_with("sasl.oauthbearer."))
     };
-    Some((listener, rest, found(rest).or_else(of_mechanism)?))
+    Some((listener, rest, find_key(rest).or_else(find_mechanism_key)?))
 }
 
-/// Keys that may be set for one mechanism of a listener, beside those of OAUTHBEARER.
+/// Keys that can be set per SASL mechanism of a listener, in addition to the `sasl.oauthbearer.*` keys.
 const OF_MECHANISMS: [&str; 5] = [
     "connections.max.reauth.ms",
     "sasl.jaas.config",
@@ -54,7 +54,7 @@ const OF_MECHANISMS: [&str; 5] = [
     "sasl.server.callback.handler.class",
 ];
 
-/// Whether the value of `key` is a number of threads that may change while a broker runs.
+/// Returns true if `key` is the size of a thread pool that can be resized at runtime.
 pub fn is_pool(key: &Key) -> bool {
     let pools = [
         &server::NUM_IO_THREADS,
@@ -71,7 +71,7 @@ pub fn is_pool(key: &Key) -> bool {
     pools.contains(&key)
 }
 
-/// Refuses a pool that would change to less than half or more than double of `current` at once, as Kafka does.
+/// Rejects resizing a thread pool to less than half or more than double of `current` in one step, as Kafka does.
 pub fn check_resize(key: &Key, current: i64, next: i64) -> Result<(), ConfigError> {
     let bound = match next {
         _ if next == current => return Ok(()),
@@ -86,15 +86,15 @@ pub fn check_resize(key: &Key, current: i64, next: i64) -> Result<(), ConfigErro
     Err(ConfigError(message))
 }
 
-/// Whether `name` belongs to security: what such a key protects would not be protected by ignoring it.
+/// Returns true if `name` is a security key. Ignoring such a key would silently disable a protection.
 pub fn is_security(name: &str) -> bool {
     security::KEYS.iter().any(|key| key.name == name)
         || ["super.users", "allow.everyone.if.no.acl.found"].contains(&name)
 }
 
-/// The names whose values feed `key`, the strongest first: `log.roll.ms`, then `log.roll.hours`.
+/// Returns `key` and its synonyms in order of precedence, such as `log.roll.ms`, then `log.roll.hours`.
 pub fn synonyms(key: &'static Key) -> Vec<&'static Key> {
-    let weaker: &[&'static Key] = match key.name {
+    let fallbacks: &[&'static Key] = match key.name {
         "log.roll.ms" => &[&log::LOG_ROLL_HOURS],
         "log.roll.jitter.ms" => &[&log::LOG_ROLL_JITTER_HOURS],
         "log.retention.minutes" => &[&log::LOG_RETENTION_HOURS],
@@ -102,5 +102,5 @@ pub fn synonyms(key: &'static Key) -> Vec<&'static Key> {
         "log.flush.interval.ms" => &[&log::LOG_FLUSH_SCHEDULER_INTERVAL_MS],
         _ => &[],
     };
-    std::iter::once(key).chain(weaker.iter().copied()).collect()
+    std::iter::once(key).chain(fallbacks.iter().copied()).collect()
 }

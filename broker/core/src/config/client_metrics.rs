@@ -9,12 +9,12 @@ use super::{ConfigError, Key, Valid, Value, table::keys};
 /// Bounds of `interval.ms`, in milliseconds.
 const INTERVAL_MS: std::ops::RangeInclusive<i64> = 100..=3_600_000;
 
-/// The client-metrics key called `name`.
+/// Returns the client-metrics key called `name`.
 pub fn key(name: &str) -> Option<&'static Key> {
     KEYS.iter().copied().find(|key| key.name == name)
 }
 
-/// What a pattern of `match` may look at.
+/// The client properties that a `match` pattern can refer to.
 const MATCHED: &[&str] = &[
     "client_instance_id",
     "client_id",
@@ -24,8 +24,8 @@ const MATCHED: &[&str] = &[
     "client_source_port",
 ];
 
-/// Checks the whole set of values that a subscription would have. A value of the wrong type is a wrong configuration, a
-/// wrong name or interval a wrong request, as in Apache Kafka. The regular expressions of `match` are not compiled.
+/// Validates the complete configuration of a subscription. As in Apache Kafka, a value of the wrong type is `INVALID_CONFIG`, and
+/// an unknown name or an interval out of range is `INVALID_REQUEST`. The regular expressions of `match` are not compiled.
 pub fn validate<'a>(
     values: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), (ErrorCode, ConfigError)> {
@@ -58,8 +58,8 @@ fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
 keys! {
     /// Time between two pushes of metrics by a matching client.
     PUSH_INTERVAL_MS "interval.ms" Int = Some("300000"), Valid::Any, ClusterWide, Medium;
-    /// Patterns that pick clients, as `property=regex` entries.
+    /// Patterns that select clients, as `property=regex` entries.
     CLIENT_MATCH "match" List = Some(""), Valid::Any, ClusterWide, Medium;
-    /// Prefixes of the metrics that are asked for; empty asks for all.
+    /// Name prefixes of the requested metrics; empty requests all.
     METRICS "metrics" List = Some(""), Valid::Any, ClusterWide, Medium;
 }

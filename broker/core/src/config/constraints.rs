@@ -1,5 +1,5 @@
-//! What values must satisfy together. A start judges its file by these rules, a controller the change of a running broker,
-//! and a broker the values that were stored for it.
+//! Constraints that involve several broker keys. They are checked at startup for the configuration file, by the controller for
+//! dynamic updates, and by a broker for its stored dynamic values.
 //!
 //! Source: `KafkaConfig.validateValues`, `GroupCoordinatorConfig`, `ShareGroupConfig` and `DynamicLogConfig` of Apache
 //! Kafka 4.3.1.
@@ -12,19 +12,19 @@ use super::broker::{self, coordinators as groups, log, quorum, security, server}
 use super::{ConfigError, Key, Properties};
 use crate::quota::per_ip;
 
-/// Values that do not go together.
+/// A violated constraint.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Conflict {
-    /// Every key that the broken rule reads, the one that the message names first.
+    /// All keys that the constraint reads. The first is the key that the message reports as invalid.
     pub keys: Vec<&'static Key>,
-    /// The key, its value and what it may be.
+    /// Names the key, its value and the allowed values.
     pub error: ConfigError,
 }
 
-/// Memory of the cleaner that each of its threads needs more than.
+/// Each cleaner thread needs more than this many bytes of deduplication buffer.
 const DEDUPE_BYTES_PER_THREAD: i64 = 1024 * 1024;
 
-/// A value and the key whose value it may reach, beside those that [`bounds`] finds by their names.
+/// Pairs of keys where the first value must not exceed the second. [`bounds`] derives more pairs from key names.
 static AT_MOST: [[&Key; 2]; 4] = [
     [&groups::GROUP_STREAMS_NUM_STANDBY_REPLICAS, &groups::GROUP_STREAMS_MAX_STANDBY_REPLICAS],
     [&groups::GROUP_SHARE_MAX_SIZE, &groups::GROUP_SHARE_MAX_SHARE_SESSIONS],
@@ -32,14 +32,14 @@ static AT_MOST: [[&Key; 2]; 4] = [
     [&server::REPLICA_FETCH_WAIT_MAX_MS, &server::REPLICA_LAG_TIME_MAX_MS],
 ];
 
-/// A value and the key whose value it must stay below.
+/// Pairs of keys where the first value must be less than the second.
 static BELOW: [[&Key; 2]; 3] = [
     [&groups::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS, &groups::GROUP_CONSUMER_SESSION_TIMEOUT_MS],
     [&groups::GROUP_SHARE_HEARTBEAT_INTERVAL_MS, &groups::GROUP_SHARE_SESSION_TIMEOUT_MS],
     [&groups::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS, &groups::GROUP_STREAMS_SESSION_TIMEOUT_MS],
 ];
 
-/// What is no comparison of two numbers.
+/// Constraints that are not a comparison of two numbers.
 const OTHERS: [fn(&Properties) -> Option<Conflict>; 12] = [
     retention,
     cleaner_memory,
@@ -55,12 +55,12 @@ const OTHERS: [fn(&Properties) -> Option<Conflict>; 12] = [
     protocols,
 ];
 
-/// The first rule that a file breaks.
+/// Returns an error for the first constraint that `properties` violates.
 pub fn check(properties: &Properties) -> Result<(), ConfigError> {
     conflicts(properties).next().map_or(Ok(()), |conflict| Err(conflict.error))
 }
 
-/// Every rule that these values break.
+/// Returns all constraints that `properties` violates.
 pub fn conflicts(properties: &Properties) -> impl Iterator<Item = Conflict> {
     static BOUNDS: LazyLock<Vec<[&'static Key; 2]>> = LazyLock::new(bounds);
     let at_most = AT_MOST.iter().chain(BOUNDS.iter());
@@ -70,23 +70,23 @@ pub fn conflicts(properties: &Properties) -> impl Iterator<Item = Conflict> {
         .chain(OTHERS.iter().filter_map(|rule| rule(properties)))
 }
 
-/// Each pair of a least value and a value, or of a value and a greatest one: `group.share.min.session.timeout.ms`,
-/// `group.share.session.timeout.ms`, `group.share.max.session.timeout.ms`.
+/// Returns the pairs `[minimum, value]` and `[value, maximum]` of group keys. For example, `group.share.session.timeout.ms` must
+/// be between `group.share.min.session.timeout.ms` and `group.share.max.session.timeout.ms`.
 fn bounds() -> Vec<[&'static Key; 2]> {
     let pairs = |key: &&'static Key| {
         let (kind, rest) = key.name.strip_prefix("group.")?.split_once('.')?;
         let bound = |which: &str| broker::key(&format!("group.{kind}.{which}.{rest}"));
-        Some([bound("min").map(|least| [least, *key]), bound("max").map(|most| [*key, most])])
+        Some([bound("min").map(|min| [min, *key]), bound("max").map(|max| [*key, max])])
     };
     groups::KEYS.iter().filter_map(pairs).flatten().flatten().collect()
 }
 
-/// Every rule that these values break in a broker that runs.
+/// Returns all violated constraints, including those that apply only to a running broker.
 pub fn conflicts_while_running(properties: &Properties) -> impl Iterator<Item = Conflict> {
     conflicts(properties).chain(local_retention(properties))
 }
 
-/// `value` stays below `bound` by at least `distance`. Where the bound was set and the value was not, the bound is wrong.
+/// Checks that `value` is at least `distance` below `bound`. If `value` is not set explicitly, the error blames `bound`.
 fn ordered(
     properties: &Properties,
     value: &'static Key,
@@ -106,7 +106,7 @@ fn ordered(
     Some(refusal(properties, &[wrong, other], &format!("{reason}, because of {}", other.name)))
 }
 
-/// `keys`, the first of which has the wrong value.
+/// Builds a conflict that reports the first of `keys` as invalid.
 fn refusal(properties: &Properties, keys: &[&'static Key], reason: &str) -> Conflict {
     let key = keys[0];
     let value = properties.text(key).unwrap_or_default();
@@ -114,14 +114,14 @@ fn refusal(properties: &Properties, keys: &[&'static Key], reason: &str) -> Conf
     Conflict { keys: keys.to_vec(), error: ConfigError(message) }
 }
 
-/// The strongest of the three keys for the age of records, and the milliseconds of its unit.
+/// Returns the retention time key that is in effect (milliseconds, minutes or hours) and its unit in milliseconds.
 fn retention_key(properties: &Properties) -> (&'static Key, i64) {
     let stronger = [(&log::LOG_RETENTION_MS, 1), (&log::LOG_RETENTION_MINUTES, 60_000)];
     let set = stronger.into_iter().find(|(key, _)| properties.explicit(key).is_some());
     set.unwrap_or((&log::LOG_RETENTION_HOURS, 3_600_000))
 }
 
-/// 0 would delete every record.
+/// Rejects a retention time of 0, which would delete every record.
 fn retention(properties: &Properties) -> Option<Conflict> {
     let (key, _) = retention_key(properties);
     (properties.long(key) == 0)
@@ -147,9 +147,9 @@ fn cleaner_memory(properties: &Properties) -> Option<Conflict> {
 
 fn queued_requests(properties: &Properties) -> Option<Conflict> {
     let (queued, largest) = (&server::QUEUED_MAX_REQUEST_BYTES, &server::SOCKET_REQUEST_MAX_BYTES);
-    let (bytes, least) = (properties.long(queued), properties.long(largest));
-    (1..least).contains(&bytes).then(|| {
-        let reason = format!("Value must be at least {least}, the value of {}, or -1", largest.name);
+    let (bytes, min) = (properties.long(queued), properties.long(largest));
+    (1..min).contains(&bytes).then(|| {
+        let reason = format!("Value must be at least {min}, the value of {}, or -1", largest.name);
         refusal(properties, &[queued, largest], &reason)
     })
 }
@@ -168,7 +168,8 @@ fn connections_per_ip(properties: &Properties) -> Option<Conflict> {
     })
 }
 
-/// Directories are named as `log.dirs` names them. Where that is not set there is one directory, and no choice.
+/// Checks that cordoned directories are entries of `log.dirs`. Without `log.dirs` there is only one directory, so nothing is
+/// checked.
 fn cordoned(properties: &Properties) -> Option<Conflict> {
     let (key, all) = (&log::CORDONED_LOG_DIRS, &log::LOG_DIRS);
     properties.explicit(all)?;
@@ -199,16 +200,16 @@ fn classic_groups(properties: &Properties) -> Option<Conflict> {
         .then(|| refusal(properties, &[key], "Value must have classic among its entries"))
 }
 
-/// A listener is advertised at one address.
+/// Checks that no listener is advertised twice.
 fn advertised(properties: &Properties) -> Option<Conflict> {
     let key = &server::ADVERTISED_LISTENERS;
     let mut names = BTreeSet::new();
     let name = |entry: &str| entry.split(':').next().unwrap_or_default().to_uppercase();
     let twice = properties.list(key).into_iter().map(name).find(|name| !names.insert(name.clone()))?;
-    Some(refusal(properties, &[key], &format!("The listener {twice} is there twice")))
+    Some(refusal(properties, &[key], &format!("The listener {twice} is listed twice")))
 }
 
-/// Two listeners share a port only as one address of IPv4 and one of IPv6. Port 0 is another one each time.
+/// Checks that two listeners share a port only if one has an IPv4 address and the other an IPv6 address. Port 0 never conflicts.
 fn ports(properties: &Properties) -> Option<Conflict> {
     let key = &server::LISTENERS;
     let mut known: Vec<(&str, &str)> = Vec::new();
@@ -227,7 +228,7 @@ fn ports(properties: &Properties) -> Option<Conflict> {
             return Some(refusal(
                 properties,
                 &[key],
-                &format!("Each listener must have a port of its own, not {port}"),
+                &format!("Each listener must have a different port, but {port} is used twice"),
             ));
         }
         known.push((host, port));
@@ -235,10 +236,10 @@ fn ports(properties: &Properties) -> Option<Conflict> {
     None
 }
 
-/// Every listener has a security protocol. Without a map, those of controllers are PLAINTEXT.
+/// Checks that every listener has a security protocol. Without an explicit map, controller listeners use PLAINTEXT.
 fn protocols(properties: &Properties) -> Option<Conflict> {
     let (map, names) = (&server::LISTENER_SECURITY_PROTOCOL_MAP, &quorum::CONTROLLER_LISTENER_NAMES);
-    // Its lack is an error of its own.
+    // A missing `controller.listener.names` is reported separately.
     properties.explicit(names)?;
     let name = |entry: &str| entry.split(':').next().unwrap_or_default().trim().to_uppercase();
     let mut known: Vec<String> = properties.text(map).unwrap_or_default().split(',').map(name).collect();
@@ -254,7 +255,7 @@ fn protocols(properties: &Properties) -> Option<Conflict> {
     Some(refusal(properties, &[wrong, other, &server::LISTENERS], &reason))
 }
 
-/// What stays of a tiered partition on local disks is part of what is kept of it.
+/// Checks that the local retention of tiered partitions does not exceed the total retention.
 fn local_retention(properties: &Properties) -> Option<Conflict> {
     let (time, unit_ms) = retention_key(properties);
     let within = |local: &'static Key, whole: &'static Key, limit: i64| {

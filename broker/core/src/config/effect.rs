@@ -1,36 +1,35 @@
-//! What each key does in this version, said for the reference page and for whoever describes a configuration.
+//! The support status of each key in this version, for the reference page and for configuration descriptions.
 //!
-//! The lists are checked against the source by `tests/reference`: a key is obeyed when something outside the registry
-//! reads it.
+//! `tests/reference` checks the lists against the source code: a key is supported if code outside the registry reads it.
 
 use super::{Key, broker, group, topic};
 
-/// What comes of setting a key.
+/// The effect of setting a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It does what it says.
+    /// The key works as documented.
     Obeyed,
-    /// It is kept and shown; what it is for is not built yet.
+    /// The value is stored and displayed, but the feature is not implemented yet.
     Kept,
-    /// It is kept and shown; what it tunes in Apache Kafka has no counterpart here.
+    /// The value is stored and displayed, but the part of Apache Kafka that it tunes does not exist in Milena.
     Unneeded,
-    /// A value other than the default stops the start: ignoring it would be worse.
+    /// A non-default value fails startup, because ignoring it would be worse.
     Refused,
 }
 
 impl Effect {
-    /// In a few words, for a table.
+    /// Returns a short label for the reference table.
     pub fn words(self) -> &'static str {
         match self {
-            Self::Obeyed => "obeyed",
+            Self::Obeyed => "supported",
             Self::Kept => "no effect yet",
             Self::Unneeded => "not needed",
-            Self::Refused => "refused",
+            Self::Refused => "rejected",
         }
     }
 }
 
-/// What comes of setting a broker key.
+/// Returns the effect of setting a broker key.
 pub fn of_broker(key: &Key) -> Effect {
     let among = |names: &[&str]| names.contains(&key.name);
     let defaults = topic::KEYS.iter().filter(|topic| topic::synonyms(topic).iter().any(|s| s.key == key));
@@ -47,7 +46,7 @@ pub fn of_broker(key: &Key) -> Effect {
     }
 }
 
-/// Whether a broker key is the default or a bound of a key of consumer groups or share groups.
+/// Returns true if a broker key is the default, minimum or maximum of a consumer group or share group key.
 pub fn is_of_served_groups(key: &Key) -> bool {
     let Some((kind @ ("consumer" | "share"), rest)) =
         key.name.strip_prefix("group.").and_then(|it| it.split_once('.'))
@@ -57,18 +56,18 @@ pub fn is_of_served_groups(key: &Key) -> bool {
     group::key(&format!("{kind}.{}", rest.trim_start_matches("min.").trim_start_matches("max."))).is_some()
 }
 
-/// What comes of setting a topic key.
+/// Returns the effect of setting a topic key.
 pub fn of_topic(key: &Key) -> Effect {
     match key.name {
         "remote.storage.enable" => Effect::Refused,
-        // The codec has one effort.
+        // The lz4 codec has only one compression level.
         "compression.lz4.level" => Effect::Unneeded,
         name if TOPIC_KEPT.contains(&name) => Effect::Kept,
         _ => Effect::Obeyed,
     }
 }
 
-/// Topic keys of what is not built: tiers.
+/// Topic keys of tiered storage, which is not implemented.
 const TOPIC_KEPT: &[&str] = &[
     "local.retention.bytes",
     "local.retention.ms",
@@ -76,7 +75,7 @@ const TOPIC_KEPT: &[&str] = &[
     "remote.log.delete.on.disable",
 ];
 
-/// Broker keys that are obeyed, beside those that are the default of a topic key.
+/// Supported broker keys, in addition to those that provide the default of a topic key.
 const OBEYED: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -253,8 +252,8 @@ const OBEYED: &[&str] = &[
     "unclean.leader.election.interval.ms",
 ];
 
-/// Broker keys of what has another shape here: thread pools, request queues, purgatories, buffers kept for reuse, samples
-/// and reporters of Java metrics, the parts that make up TLS in Java.
+/// Broker keys for parts that Milena implements differently: thread pools, request queues, purgatories, cached buffers, samples
+/// and reporters of Java metrics, and the components of Java's TLS.
 const UNNEEDED: &[&str] = &[
     "background.threads",
     "controller.performance.always.log.threshold.ms",
@@ -300,10 +299,10 @@ const UNNEEDED: &[&str] = &[
     "transaction.state.log.load.buffer.size",
 ];
 
-/// How keys begin that belong to Kerberos, and to logins by access tokens among nodes. A listener with these is refused.
+/// Prefixes of the keys for Kerberos and for OAuth login between nodes. A listener that uses these mechanisms is rejected.
 const OF_MECHANISMS: &[&str] = &["sasl.kerberos.", "sasl.login.", "sasl.oauthbearer."];
 
-/// Broker keys that stop the start, beside those of security.
+/// Broker keys that fail startup, in addition to the unsupported security keys.
 const REFUSED: &[&str] = &[
     "alter.config.policy.class.name",
     "client.quota.callback.class",

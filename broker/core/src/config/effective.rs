@@ -1,7 +1,8 @@
-//! The value that is in effect: own value, then dynamic broker values, then the file, then the default.
+//! Resolves effective configuration values. The order of precedence is: the resource's own value, dynamic broker values, the
+//! configuration file, the default.
 //!
-//! [`Layers`] holds what there is; [`Layers::topic`] and friends resolve one key with its source and synonyms, as
-//! DescribeConfigs shows them; [`TopicConfig`] is the typed whole that a partition and its log work with.
+//! [`Layers`] holds these sources. [`Layers::topic`] and similar methods resolve one key with its source and synonyms, as
+//! DescribeConfigs reports them. [`TopicConfig`] is the complete typed configuration of a partition and its log.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +15,19 @@ use crate::quota::Throttled;
 /// Values of one resource in the metadata image.
 pub type Values = imbl::OrdMap<ByteString, ByteString>;
 
-/// Where a value comes from, as DescribeConfigs numbers it.
+/// The source of a value. The numbers are the codes that DescribeConfigs uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Source {
     /// Set on the topic.
     Topic = 1,
-    /// Set on this broker while it ran.
+    /// Set dynamically on this broker.
     DynamicBroker = 2,
-    /// Set on all brokers while they ran.
+    /// Set dynamically as the default of all brokers.
     DynamicDefaultBroker = 3,
     /// From the file, the environment or an override.
     StaticBroker = 4,
-    /// Nobody set anything.
+    /// The built-in default.
     Default = 5,
     /// Set on the client-metrics subscription.
     ClientMetrics = 7,
@@ -34,21 +35,21 @@ pub enum Source {
     Group = 8,
 }
 
-/// A value with the name it was found under.
+/// A configuration value with its key name and source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Found {
-    /// The key that holds it, with the prefix of a listener where it has one.
+    /// The key name, including the listener prefix if it has one.
     pub name: ByteString,
-    /// The value; `None` where Kafka's default is none either.
+    /// The value. `None` if the key is unset and has no default in Kafka.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: Source,
-    /// Whether DescribeConfigs lists it among the synonyms. A default is listed under the name of the broker key that
-    /// has it; what no broker key has is not.
+    /// Whether DescribeConfigs lists this entry as a synonym. A default is listed under the name of the broker key that defines
+    /// it, and is not listed if no broker key defines it.
     pub listed: bool,
 }
 
-/// What is configured, from the strongest to the weakest layer.
+/// The sources of configuration values, in order of precedence.
 #[derive(Debug, Clone, Copy)]
 pub struct Layers<'a> {
     /// Values of the topic, group or subscription itself.
@@ -68,13 +69,13 @@ impl Found {
 }
 
 impl Layers<'_> {
-    /// A topic key: the value in effect first, then every weaker one that is set.
+    /// Resolves a topic key. Returns the effective value first, then the values that it overrides.
     pub fn topic(&self, key: &'static Key) -> Vec<Found> {
         let mut found: Vec<Found> = own(self.own, key, Source::Topic).into_iter().collect();
         let synonyms = topic::synonyms(key);
         for synonym in &synonyms {
             let set = self.dynamic_and_file(synonym.key).into_iter();
-            // An older version may have stored what this one does not take.
+            // An older version may have stored a value that this version rejects.
             let is_valid = |found: &Found| {
                 found.source == Source::StaticBroker
                     || found.value.as_deref().is_some_and(|value| synonym.key.parse_change(value).is_ok())
@@ -86,22 +87,22 @@ impl Layers<'_> {
         found
     }
 
-    /// A topic key as DescribeConfigs shows it: the value in effect, then the topic's own value and those of the broker key
-    /// that feeds it, unless that is not set by its own name.
+    /// Resolves a topic key for DescribeConfigs. Returns the effective value, then the topic's own value and the values of the
+    /// corresponding broker key. Values that are set only through a synonym of that broker key are not listed.
     pub fn shown_topic(&self, key: &'static Key) -> Vec<Found> {
         let own = own(self.own, key, Source::Topic);
         let strongest = topic::synonyms(key).first().map(|synonym| synonym.key);
-        let of_broker = strongest.map(|key| self.broker(key)).unwrap_or_default();
+        let broker_entries = strongest.map(|key| self.broker(key)).unwrap_or_default();
         let listed: Vec<Found> =
-            own.into_iter().chain(of_broker.into_iter().filter(Found::is_listed)).collect();
+            own.into_iter().chain(broker_entries.into_iter().filter(Found::is_listed)).collect();
         let source = listed.first().map_or(Source::Default, |found| found.source);
         let in_effect = self.topic(key).into_iter().next();
         let in_effect = in_effect.map(|found| Found { source, listed: false, ..found });
         in_effect.into_iter().chain(listed).collect()
     }
 
-    /// A broker key as DescribeConfigs shows it: its value first, then every weaker one that is set, and the defaults. One
-    /// that is not set by its own name shows no value of another.
+    /// Resolves a broker key for DescribeConfigs. Returns its value, then the values that it overrides, then the defaults. If the
+    /// key itself is not set, returns only its default, even if a synonym is set.
     pub fn broker(&self, key: &'static Key) -> Vec<Found> {
         if self.dynamic_and_file(key).is_empty() {
             return vec![default(key, Some(key))];
@@ -112,8 +113,8 @@ impl Layers<'_> {
         set.chain(defaults.filter(Found::is_listed)).collect()
     }
 
-    /// Keys of single listeners that are set, by full name: the value in effect first, then every weaker one, then those of
-    /// the key without a listener.
+    /// Returns the per-listener keys that are set, by full name. Each has its effective value first, then the values that it
+    /// overrides, then the values of the key without the listener prefix.
     pub fn of_listeners(&self) -> BTreeMap<ByteString, (&'static Key, Vec<Found>)> {
         let mut all: BTreeMap<ByteString, (&'static Key, Vec<Found>)> = BTreeMap::new();
         let mut add = |name: ByteString, value: &str, source| {
@@ -134,7 +135,7 @@ impl Layers<'_> {
         all
     }
 
-    /// A group key: the value in effect first, then every weaker one that is set.
+    /// Resolves a group key. Returns the effective value first, then the values that it overrides.
     pub fn group(&self, key: &'static Key) -> Vec<Found> {
         let mut found: Vec<Found> = own(self.own, key, Source::Group).into_iter().collect();
         let synonym = group::synonym(key);
@@ -143,12 +144,12 @@ impl Layers<'_> {
         found
     }
 
-    /// The number in effect for a topic key. A stored value that no longer parses counts as unset.
+    /// Returns the effective value of an integer topic key. A stored value that no longer parses counts as unset.
     pub fn integer(&self, key: &'static Key) -> i64 {
         number(&in_effect(self, key))
     }
 
-    /// Whether a topic key is in effect `true`.
+    /// Returns the effective value of a boolean topic key.
     pub fn boolean(&self, key: &'static Key) -> bool {
         in_effect(self, key) == Value::Boolean(true)
     }
@@ -166,7 +167,7 @@ impl Layers<'_> {
     }
 }
 
-/// The value of a client-metrics key, the one in effect first.
+/// Resolves a client-metrics key. Returns the effective value first.
 pub fn client_metrics(values: Option<&Values>, key: &'static Key) -> Vec<Found> {
     own(values, key, Source::ClientMetrics).into_iter().chain([default(key, None)]).collect()
 }
@@ -177,7 +178,7 @@ fn own(values: Option<&Values>, key: &'static Key, source: Source) -> Option<Fou
     Some(Found { name, value: Some(value.to_string()), source, listed: true })
 }
 
-/// The default of `key`, listed under the broker key it belongs to.
+/// Returns the default of `key`, listed under the name of the broker key `listed_as`.
 fn default(key: &'static Key, listed_as: Option<&'static Key>) -> Found {
     Found {
         name: ByteString::from_static(listed_as.map_or(key.name, |listed| listed.name)),
@@ -199,7 +200,7 @@ fn scaled(found: Found, synonym: &Synonym) -> Found {
 /// The codec of stored batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
-    /// As the producer sent them.
+    /// Keeps the codec that the producer used.
     Producer,
     /// Not compressed.
     Uncompressed,
@@ -213,7 +214,7 @@ pub enum CompressionType {
     Zstd(i32),
 }
 
-/// Everything a topic is configured with, resolved and typed. Units are in the names; -1 is unlimited where Kafka says so.
+/// The resolved, typed configuration of a topic. Field names include the unit. -1 means unlimited where it does in Kafka.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "each field is the topic key of the same name")]
 pub struct TopicConfig {

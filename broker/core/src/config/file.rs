@@ -1,7 +1,8 @@
-//! Properties files as `java.util.Properties` reads them: ISO 8859-1, escapes, continued lines; the last of equal keys.
+//! Parses properties files like `java.util.Properties`: ISO 8859-1, escapes and continuation lines. If a key appears twice, the
+//! last value is used.
 //!
-//! Beyond that, a file that an editor saved in Unicode is the same file: what it begins with, a byte-order mark or the zero
-//! bytes of UTF-16, says how it is to be read.
+//! Unlike Java, this also accepts files that an editor saved in Unicode. A byte-order mark or the zero bytes of UTF-16 at the
+//! start of the file select the encoding.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +10,30 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use java_properties::{PropertiesError, PropertiesIter};
 use thiserror::Error;
 
-/// Why a file could not be read.
+/// An error in a properties file.
 #[derive(Debug, Error)]
 pub enum FileError {
-    /// Bytes that do not fit the encoding that the file begins with.
-    #[error("the file begins as {0}, and has bytes that are not: save it as plain text")]
+    /// The file has bytes that are invalid in the encoding detected at its start.
+    #[error("the file was detected as {0} but has invalid bytes for that encoding: save it as plain text")]
     Encoding(&'static str),
-    /// A `\u` without four hexadecimal digits behind it.
+    /// A `\u` that is not followed by four hexadecimal digits.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
 }
 
-/// Name to value of every entry.
+/// Parses a properties file into a map from name to value.
 pub fn entries(file: &[u8]) -> Result<BTreeMap<String, String>, FileError> {
     let text = join_surrogates(decode(file)?);
     let mut entries = BTreeMap::new();
-    // The reader looks for byte-order marks, and panics where such text ends within a character: it gets UTF-8.
+    // The parser detects byte-order marks and panics if such text ends inside a character, so always pass it UTF-8.
     PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).read_into(|name, value| {
         entries.insert(name, value);
     })?;
     Ok(entries)
 }
 
-/// Java writes a character beyond 16 bits as two escapes, which the reader takes for two broken ones.
+/// Replaces escaped surrogate pairs with the character. Java writes a character above U+FFFF as two `\u` escapes, which the
+/// parser would treat as two invalid escapes.
 fn join_surrogates(text: String) -> String {
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
     let (mut joined, mut rest) = (String::new(), text.as_str());
@@ -40,13 +42,13 @@ fn join_surrogates(text: String) -> String {
         joined.push_str(before);
         let pair = unit(escape).zip(escape.get(6..).and_then(unit));
         let character = pair.and_then(|(high, low)| char::decode_utf16([high, low]).next()?.ok());
-        // Half of a pair is no character, and two that are none belong together.
+        // Replace the two escapes only if they form a surrogate pair. Two ordinary characters stay separate.
         if let Some(character) = character.filter(|character| character.len_utf16() == 2) {
             joined.push(character);
             rest = &escape[12..];
             continue;
         }
-        // An escaped backslash begins no escape.
+        // Skip the next character too, because an escaped backslash does not start an escape.
         let length = 1 + escape[1..].chars().next().map_or(0, char::len_utf8);
         joined.push_str(&escape[..length]);
         rest = &escape[length..];
@@ -55,7 +57,7 @@ fn join_surrogates(text: String) -> String {
     joined
 }
 
-/// The line of a file that [`entries`] reads as this entry.
+/// Formats an entry as a line that [`entries`] parses back to the same name and value.
 pub fn line(name: &str, value: &str) -> String {
     let mut line = format!("{name}=");
     for (at, character) in value.chars().enumerate() {
@@ -77,7 +79,7 @@ pub fn line(name: &str, value: &str) -> String {
 
 fn decode(file: &[u8]) -> Result<String, FileError> {
     let marked = Encoding::for_bom(file).map(|(encoding, mark)| (encoding, &file[mark..]));
-    // Text does not begin with a zero.
+    // Text never starts with a NUL character, so a zero among the first two bytes indicates UTF-16.
     let unmarked = || match file {
         [0, second, ..] if *second != 0 => Some((UTF_16BE, file)),
         [first, 0, ..] if *first != 0 => Some((UTF_16LE, file)),
@@ -135,8 +137,8 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_what_it_begins_as_is_refused() {
-        let refused = |file: &[u8]| entries(file).unwrap_err().to_string();
-        assert!(refused(b"\xef\xbb\xbfa=\xe4\n").contains("UTF-8"));
-        assert!(refused(b"\xff\xfea\0=").contains("UTF-16LE"));
+        let error_text = |file: &[u8]| entries(file).unwrap_err().to_string();
+        assert!(error_text(b"\xef\xbb\xbfa=\xe4\n").contains("UTF-8"));
+        assert!(error_text(b"\xff\xfea\0=").contains("UTF-16LE"));
     }
 }

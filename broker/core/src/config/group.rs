@@ -1,4 +1,4 @@
-//! Every group key. Defaults follow the broker key `group.` + name where there is one.
+//! All group keys. The default of a key comes from the broker key with the prefix `group.`, if that key exists.
 //!
 //! Source: `GroupConfig` of Apache Kafka 4.3.1.
 
@@ -13,39 +13,40 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 pub struct GroupConfig<'a>(Layers<'a>);
 
 impl<'a> GroupConfig<'a> {
-    /// Of `group` at the broker `node`, which was started with `file`.
+    /// Returns the configuration of `group` on broker `node`, whose static configuration is `file`.
     pub fn new(image: &'a MetadataImage, node: NodeId, file: &'a Properties, group: &ByteString) -> Self {
         Self(image.layers(node, Some(&ConfigResource::new(ResourceType::Group, group.clone())), file))
     }
 
-    /// A stored value that no longer parses counts as unset.
+    /// Returns the effective value as text. A stored value that no longer parses counts as unset.
     pub(crate) fn text(&self, key: &'static Key) -> String {
         let mut values = self.0.group(key).into_iter().filter_map(|found| found.value);
         values.find(|value| key.parse(value).is_ok()).unwrap_or_default().trim().to_owned()
     }
 
-    /// A value of the group is kept within the broker's bounds, which may have changed since it was set.
+    /// Returns the effective integer value. A value set on the group is clamped to the broker's bounds, which may have changed
+    /// since it was set.
     pub(crate) fn int(&self, key: &'static Key) -> i32 {
         let mut value: i64 = self.text(key).parse().unwrap_or_default();
         if self.0.own.is_some_and(|own| own.contains_key(key.name)) {
-            value = bound(key, "min", self.0.file).map_or(value, |(_, least)| value.max(least));
-            value = bound(key, "max", self.0.file).map_or(value, |(_, most)| value.min(most));
+            value = bound(key, "min", self.0.file).map_or(value, |(_, min)| value.max(min));
+            value = bound(key, "max", self.0.file).map_or(value, |(_, max)| value.min(max));
         }
         i32::try_from(value).unwrap_or(i32::MAX)
     }
 }
 
-/// The group key called `name`.
+/// Returns the group key called `name`.
 pub fn key(name: &str) -> Option<&'static Key> {
     KEYS.iter().copied().find(|key| key.name == name)
 }
 
-/// The broker key that gives `key` its default.
+/// Returns the broker key that provides the default of `key`.
 pub fn synonym(key: &Key) -> Option<&'static Key> {
     broker::key(&format!("group.{}", key.name))
 }
 
-/// Checks the whole set of values that a group would have of its own.
+/// Validates the complete set of values to be set on a group.
 pub fn validate<'a>(
     values: impl Iterator<Item = (&'a str, &'a str)>,
     file: &Properties,
@@ -58,7 +59,7 @@ pub fn validate<'a>(
     Ok(())
 }
 
-/// The broker key that is the `min` or the `max` of what groups may set, and its value.
+/// Returns the name and value of the broker key that bounds the group key. `which` is `min` or `max`.
 fn bound(key: &Key, which: &str, file: &Properties) -> Option<(String, i64)> {
     let (kind, rest) = key.name.split_once('.')?;
     let name = format!("group.{kind}.{which}.{}", rest.trim_start_matches("num."));
@@ -67,18 +68,18 @@ fn bound(key: &Key, which: &str, file: &Properties) -> Option<(String, i64)> {
 
 fn check_bounds(key: &Key, value: &Value, file: &Properties) -> Result<(), ConfigError> {
     let Value::Integer(value) = value else { return Ok(()) };
-    let refused = |reason: &str, (name, bound): (String, i64)| {
+    let reject = |reason: &str, (name, bound): (String, i64)| {
         let message = format!(
             "Invalid value {value} for configuration {}: Value must be {reason} {bound}, because of {name}",
             key.name
         );
         Err(ConfigError(message))
     };
-    if let Some(least) = bound(key, "min", file).filter(|(_, least)| value < least) {
-        return refused("at least", least);
+    if let Some(min) = bound(key, "min", file).filter(|(_, min)| value < min) {
+        return reject("at least", min);
     }
-    if let Some(most) = bound(key, "max", file).filter(|(_, most)| value > most) {
-        return refused("no more than", most);
+    if let Some(max) = bound(key, "max", file).filter(|(_, max)| value > max) {
+        return reject("no more than", max);
     }
     Ok(())
 }
@@ -88,25 +89,25 @@ keys! {
     CONSUMER_ASSIGNMENT_INTERVAL_MS "consumer.assignment.interval.ms" Int = Some("1000"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Heartbeat interval given to the consumer group's members.
     CONSUMER_HEARTBEAT_INTERVAL_MS "consumer.heartbeat.interval.ms" Int = Some("5000"), Valid::AtLeast(1), ClusterWide, Medium;
-    /// Silence after which a member of the consumer group is removed.
+    /// Time without a heartbeat after which a member of the consumer group is removed.
     CONSUMER_SESSION_TIMEOUT_MS "consumer.session.timeout.ms" Int = Some("45000"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Shortest time between two assignments of the share group.
     SHARE_ASSIGNMENT_INTERVAL_MS "share.assignment.interval.ms" Int = Some("1000"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Where a new share group starts to read.
     SHARE_AUTO_OFFSET_RESET "share.auto.offset.reset" String = Some("latest"), Valid::OffsetReset, ClusterWide, Medium;
-    /// Deliveries after which a shared record is given up.
+    /// Maximum number of delivery attempts for a record.
     SHARE_DELIVERY_COUNT_LIMIT "share.delivery.count.limit" Int = Some("5"), Valid::AtLeast(2), ClusterWide, Medium;
     /// Heartbeat interval given to the share group's members.
     SHARE_HEARTBEAT_INTERVAL_MS "share.heartbeat.interval.ms" Int = Some("5000"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Whether the share group sees records of open and aborted transactions.
     SHARE_ISOLATION_LEVEL "share.isolation.level" String = Some("read_uncommitted"), Valid::OneOf(&["read_committed", "read_uncommitted"]), ClusterWide, Medium;
-    /// Most records of a shared partition that may be locked at a time.
+    /// Maximum number of records of a share partition that can be locked at the same time.
     SHARE_PARTITION_MAX_RECORD_LOCKS "share.partition.max.record.locks" Int = Some("2000"), Valid::AtLeast(100), ClusterWide, Medium;
-    /// Time for which a delivered shared record is locked.
+    /// Time for which a record stays locked after its delivery to a share consumer.
     SHARE_RECORD_LOCK_DURATION_MS "share.record.lock.duration.ms" Int = Some("30000"), Valid::AtLeast(1000), ClusterWide, Medium;
     /// Whether members may extend the lock of a record.
     SHARE_RENEW_ACKNOWLEDGE_ENABLE "share.renew.acknowledge.enable" Boolean = Some("true"), Valid::Any, ClusterWide, Medium;
-    /// Silence after which a member of the share group is removed.
+    /// Time without a heartbeat after which a member of the share group is removed.
     SHARE_SESSION_TIMEOUT_MS "share.session.timeout.ms" Int = Some("45000"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Shortest time between two assignments of the streams group.
     STREAMS_ASSIGNMENT_INTERVAL_MS "streams.assignment.interval.ms" Int = Some("1000"), Valid::AtLeast(0), ClusterWide, Medium;
@@ -116,6 +117,6 @@ keys! {
     STREAMS_INITIAL_REBALANCE_DELAY_MS "streams.initial.rebalance.delay.ms" Int = Some("3000"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Standby replicas of each stateful streams task.
     STREAMS_NUM_STANDBY_REPLICAS "streams.num.standby.replicas" Int = Some("0"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Silence after which a member of the streams group is removed.
+    /// Time without a heartbeat after which a member of the streams group is removed.
     STREAMS_SESSION_TIMEOUT_MS "streams.session.timeout.ms" Int = Some("45000"), Valid::AtLeast(1), ClusterWide, Medium;
 }

@@ -1,4 +1,4 @@
-//! From text to a typed, validated [`Value`], with the error texts of Kafka's `ConfigDef`.
+//! Parses text into a typed, validated [`Value`], with the error messages of Kafka's `ConfigDef`.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,15 @@ use super::{ConfigError, Key, Type, Valid};
 /// A parsed value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Of a `Boolean` key.
+    /// The value of a `Boolean` key.
     Boolean(bool),
-    /// Of an `Int`, `Short` or `Long` key.
+    /// The value of an `Int`, `Short` or `Long` key.
     Integer(i64),
-    /// Of a `Double` key.
+    /// The value of a `Double` key.
     Real(f64),
-    /// Of a `String`, `Class` or `Password` key.
+    /// The value of a `String`, `Class` or `Password` key.
     Text(String),
-    /// Of a `List` key.
+    /// The value of a `List` key.
     List(Vec<String>),
 }
 
@@ -25,7 +25,7 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(move |_| !text.is_empty())
 }
 
-/// Reporters that need no class to be loaded: there is no Java here.
+/// The metrics reporters that are accepted. Milena cannot load Java classes.
 const REPORTERS: &[&str] = &["org.apache.kafka.common.metrics.JmxReporter"];
 
 pub(super) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
@@ -66,7 +66,7 @@ fn parse_type(key: &Key, text: &str) -> Result<Value, ConfigError> {
                 true if key.valid == Valid::ThrottledReplicas => {
                     Ok(Value::List(entries.into_iter().filter(|entry| !entry.is_empty()).collect()))
                 }
-                true => Err(invalid(key, text, "An entry is empty, remove the comma before or behind it")),
+                true => Err(invalid(key, text, "An entry is empty, remove the comma before or after it")),
                 false => Ok(Value::List(entries)),
             }
         }
@@ -75,7 +75,7 @@ fn parse_type(key: &Key, text: &str) -> Result<Value, ConfigError> {
     }
 }
 
-/// A real number as Java writes it: `1.5`, `5e-1`, `1d`, `NaN`, `Infinity`.
+/// Parses a floating-point number in Java syntax: `1.5`, `5e-1`, `1d`, `NaN`, `Infinity`.
 fn real(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if !["NaN", "Infinity"].contains(&unsigned)
@@ -117,8 +117,8 @@ fn validate(key: &Key, value: &Value) -> Result<(), ConfigError> {
 }
 
 fn invalid(key: &Key, value: &str, reason: &str) -> ConfigError {
-    let shown = if key.is_sensitive() { "[hidden]" } else { value };
-    ConfigError(format!("Invalid value {shown} for configuration {}: {reason}", key.name))
+    let displayed = if key.is_sensitive() { "[hidden]" } else { value };
+    ConfigError(format!("Invalid value {displayed} for configuration {}: {reason}", key.name))
 }
 
 fn bounds(key: &Key, value: i64, min: i64, max: i64) -> Result<(), ConfigError> {
@@ -164,7 +164,7 @@ fn non_empty(key: &Key, entries: &[String], choices: &str) -> Result<(), ConfigE
     Ok(())
 }
 
-/// The entries in order, each once.
+/// Removes duplicate entries and keeps the order.
 fn distinct<'a>(entries: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     entries.filter(|entry| seen.insert(*entry)).map(str::to_owned).collect()

@@ -1,4 +1,4 @@
-//! The broker's own properties: validated text under known keys, read through typed getters.
+//! The broker's properties: validated text values of known keys, with typed getters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,21 +8,21 @@ use super::broker::log;
 use super::effective::Values;
 use super::{ConfigError, Key, Update, Value, broker, constraints, parse};
 
-/// A stored value that is not in effect.
+/// A stored dynamic value that is ignored because it is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ignored {
-    /// The key, with the prefix of a listener where it has one.
+    /// The key name, including the listener prefix if it has one.
     pub name: ByteString,
-    /// What is wrong with its value.
+    /// The reason why the value is invalid.
     pub reason: ConfigError,
 }
 
-/// What is in effect while a broker runs.
+/// The result of applying dynamic values to the static configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Overlaid {
-    /// The file, and over it every stored value that is valid.
+    /// The static configuration, overridden by all valid dynamic values.
     pub properties: Properties,
-    /// The other stored values.
+    /// The dynamic values that were not applied.
     pub ignored: Vec<Ignored>,
 }
 
@@ -30,12 +30,13 @@ pub struct Overlaid {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Properties {
     values: BTreeMap<&'static str, String>,
-    /// By listener in lower case, and name without the listener: `ssl.client.auth`, `plain.sasl.jaas.config`.
+    /// Per-listener values. The map key is the lowercase listener name and the rest of the key name, such as `ssl.client.auth` or
+    /// `plain.sasl.jaas.config`.
     of_listeners: BTreeMap<(String, String), String>,
 }
 
 impl Properties {
-    /// Sets the key called `name`, replacing an earlier value. Unknown names and invalid values are refused.
+    /// Sets the key called `name`, replacing an earlier value. Rejects unknown names and invalid values.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         if let Some((listener, rest, key)) = broker::listener_key(name) {
             key.parse(value)?;
@@ -49,8 +50,7 @@ impl Properties {
         Ok(())
     }
 
-    /// These properties with what was set while brokers ran laid over them: first the values of all brokers, then those
-    /// of one.
+    /// Returns these properties with dynamic values applied: first the cluster-wide values, then the per-broker values.
     pub fn overlaid(&self, cluster: Option<&Values>, broker: Option<&Values>) -> Overlaid {
         let mut ignored = Vec::new();
         let with_cluster = self.laid(cluster, |update| update == Update::ClusterWide, &mut ignored);
@@ -58,8 +58,8 @@ impl Properties {
         Overlaid { properties, ignored }
     }
 
-    /// One layer of stored values over these. An older version may have taken what this one does not: such values are
-    /// left out, so that they neither stop a start nor change what a broker does.
+    /// Applies one layer of dynamic values. An older version may have accepted values that this version rejects. Such values are
+    /// skipped, so that they neither fail startup nor change the broker's behaviour.
     fn laid(
         &self,
         values: Option<&Values>,
@@ -88,11 +88,11 @@ impl Properties {
         properties
     }
 
-    /// Sets a value that was stored while a broker ran.
+    /// Validates and sets a dynamic value.
     fn change(&mut self, name: &str, value: &str, is_allowed: fn(Update) -> bool) -> Result<(), ConfigError> {
         let unknown = || ConfigError(format!("Unknown broker config name: {name}"));
-        let of_listener = || broker::listener_key(name).map(|(_, _, key)| key);
-        let key = broker::key(name).or_else(of_listener).ok_or_else(unknown)?;
+        let listener_key = || broker::listener_key(name).map(|(_, _, key)| key);
+        let key = broker::key(name).or_else(listener_key).ok_or_else(unknown)?;
         if !is_allowed(key.update) {
             return Err(ConfigError(format!("Cannot update these configs dynamically: [{name}]")));
         }
@@ -100,7 +100,7 @@ impl Properties {
         self.set(name, value)
     }
 
-    /// Takes the value of `key`, or that there is none, from `other`.
+    /// Copies the value of `key` from `other`, or removes it if `other` has none.
     fn restore(&mut self, key: &'static Key, other: &Self) {
         match other.values.get(key.name) {
             Some(value) => self.values.insert(key.name, value.clone()),
@@ -108,48 +108,49 @@ impl Properties {
         };
     }
 
-    /// The value of an `Int` key set for one listener: `listener.name.external.max.connections`.
+    /// Returns the per-listener value of an `Int` key, such as `listener.name.external.max.connections`.
     pub fn int_of_listener(&self, listener: &str, key: &Key) -> Option<i32> {
         self.of_listener(listener, key.name)?.parse().ok()
     }
 
-    /// What is set for one listener alone: `ssl.client.auth`, `plain.sasl.jaas.config`.
+    /// Returns the value that is set specifically for `listener`. `name` has no listener prefix: `ssl.client.auth`,
+    /// `plain.sasl.jaas.config`.
     pub fn of_listener(&self, listener: &str, name: &str) -> Option<&str> {
         self.of_listeners.get(&(listener.to_lowercase(), name.to_owned())).map(String::as_str)
     }
 
-    /// The text of a key as it holds for a listener: what is set for it alone, else what is set for all, else the default.
+    /// Returns the effective value of a key for a listener: the per-listener value, else the broker-wide value, else the default.
     pub fn text_for(&self, listener: &str, name: &str) -> Option<&str> {
         self.of_listener(listener, name).or_else(|| self.text(broker::key(name)?))
     }
 
-    /// Full name and value of every key that was set for one listener.
+    /// Returns the full name and value of every per-listener key that is set.
     pub fn of_listeners(&self) -> impl Iterator<Item = (ByteString, &str)> {
         let name = |listener: &str, key: &str| format!("listener.name.{listener}.{key}").into();
         self.of_listeners.iter().map(move |((listener, key), value)| (name(listener, key), value.as_str()))
     }
 
-    /// What was set for `key`, if anything was.
+    /// Returns the value of `key` if it was set explicitly.
     pub fn explicit(&self, key: &Key) -> Option<&str> {
         self.values.get(key.name).map(String::as_str)
     }
 
-    /// The key that names the log directories: `log.dirs`, or `log.dir` where that is not set.
+    /// Returns the key that names the log directories: `log.dirs` if it is set, otherwise `log.dir`.
     pub fn log_dirs_key(&self) -> &'static Key {
         if self.explicit(&log::LOG_DIRS).is_some() { &log::LOG_DIRS } else { &log::LOG_DIR }
     }
 
-    /// Every value that was set.
+    /// Iterates over the values that were set explicitly.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.values.iter().map(|(name, value)| (*name, value.as_str()))
     }
 
-    /// The text of `key` or its default; `None` where Kafka has no default.
+    /// Returns the text of `key` or its default. Returns `None` if the key is unset and has no default.
     pub fn text(&self, key: &Key) -> Option<&str> {
         self.explicit(key).or(key.default).map(str::trim)
     }
 
-    /// The value of an integer key. Keys without a default answer `None` while unset.
+    /// Returns the value of an integer key. Returns `None` if the key is unset and has no default.
     pub fn integer(&self, key: &Key) -> Option<i64> {
         match self.value(key)? {
             Value::Integer(number) => Some(number),
@@ -172,7 +173,7 @@ impl Properties {
     pub fn real(&self, key: &Key) -> f64 {
         match self.value(key).expect("key has a default") {
             Value::Real(number) => number,
-            other => unreachable!("{} is not a key of real numbers: {other:?}", key.name),
+            other => unreachable!("{} is not a floating-point key: {other:?}", key.name),
         }
     }
 
@@ -181,7 +182,7 @@ impl Properties {
         self.value(key) == Some(Value::Boolean(true))
     }
 
-    /// The entries of a `List` key, each once; empty while unset.
+    /// Returns the entries of a `List` key without duplicates. The list is empty if the key has no value.
     pub fn list(&self, key: &Key) -> Vec<&str> {
         let mut seen = BTreeSet::new();
         let entries = self.text(key).into_iter().flat_map(parse::list);

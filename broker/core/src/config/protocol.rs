@@ -1,32 +1,32 @@
-//! What a listener speaks: plain text or TLS, with or without a login.
+//! The security protocol of a listener: plaintext or TLS, with or without SASL authentication.
 
 use super::broker::server;
 use super::{ConfigError, Properties};
 
-/// A security protocol, with its number in registrations.
+/// A security protocol. The values are the ids used in node registrations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(i16)]
 pub enum SecurityProtocol {
-    /// Anybody may speak, in plain text.
+    /// No encryption and no authentication.
     #[default]
     Plaintext = 0,
     /// TLS.
     Ssl = 1,
-    /// A login over plain text.
+    /// SASL authentication without encryption.
     SaslPlaintext = 2,
-    /// A login over TLS.
+    /// SASL authentication over TLS.
     SaslSsl = 3,
 }
 
 impl SecurityProtocol {
     const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
-    /// The protocol of this name, in any case.
+    /// Parses a protocol name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name.trim()))
     }
 
-    /// Its name in configurations.
+    /// Returns the name used in configuration files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -36,20 +36,21 @@ impl SecurityProtocol {
         }
     }
 
-    /// Whether TLS carries it.
+    /// Returns true if the protocol uses TLS.
     pub fn has_tls(self) -> bool {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
-    /// Whether clients log in.
+    /// Returns true if clients authenticate with SASL.
     pub fn has_login(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
-    /// What `listener.security.protocol.map` says of a listener. Without a map, listeners of controllers are PLAINTEXT.
+    /// Looks up a listener's protocol in `listener.security.protocol.map`. Without an explicit map, controller listeners use
+    /// PLAINTEXT.
     ///
     /// # Errors
-    /// Where the map has no protocol for it, or one that is none.
+    /// Fails if the map has no entry for the listener or names an unknown protocol.
     pub fn of_listener(
         properties: &Properties,
         listener: &str,

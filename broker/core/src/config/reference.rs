@@ -1,4 +1,5 @@
-//! The reference page of every key, as Markdown. `make docs` writes it, `tests/reference` compares.
+//! Generates the Markdown reference page of all keys. `make docs` writes the page, and `tests/reference` checks that it is up to
+//! date.
 
 use std::fmt::Write as _;
 
@@ -8,33 +9,33 @@ use super::{Importance, Key, Update, Valid, broker, client_metrics, group, topic
 const INTRODUCTION: &str = "\
 # Configuration
 
-Every key of Apache Kafka 4.3, and what it does here. Written by `make docs` from the table that the broker itself uses.
+This page lists every key of Apache Kafka 4.3 and its effect in Milena. `make docs` generates it from the broker's key table.
 
 Broker keys are set in `server.properties`, by environment (`KAFKA_LOG_RETENTION_MS`: `_` is `.`, `__` is `_`, `___` is
-`-`; or `KAFKA_CFG_LOG_RETENTION_MS`) or with `--override key=value`, the last being the strongest. A value that Apache
-Kafka refuses is refused here, too. A key that is not on this page, such as `zookeeper.connect` or one of a plug-in, is
+`-`; or `KAFKA_CFG_LOG_RETENTION_MS`) or with `--override key=value`, which has the highest precedence. Milena rejects the
+values that Apache Kafka rejects. A key that is not on this page, such as `zookeeper.connect` or the key of a plug-in, is
 ignored with a warning. The file may be saved as plain text or as Unicode with a byte-order mark.
 
 Keys marked *cluster-wide* or *per broker* can also be changed while brokers run, with
-`kafka-configs.sh --entity-type brokers`: for one broker (`--entity-name 1`) or for all (`--entity-default`). The value of
-one broker wins over the value of all, that over the file, that over the default. `max.connections`,
+`kafka-configs.sh --entity-type brokers`: for one broker (`--entity-name 1`) or for all (`--entity-default`). The order of
+precedence is: per-broker value, cluster-wide value, file, default. `max.connections`,
 `max.connection.creation.rate`, `num.network.threads` and the keys of TLS can be set for one listener, too:
 `listener.name.external.max.connections`.
 
-The column *here* says what comes of setting a key:
+The column *status* shows the effect of setting a key in Milena:
 
-| here | meaning |
+| status | meaning |
 |---|---|
-| obeyed | It does what it says. |
-| no effect yet | It is kept and shown. What it is for is not built yet. |
-| not needed | It is kept and shown. What it tunes in Apache Kafka has no counterpart here. |
-| refused | A value other than the default is refused: ignoring it would be worse. |
+| supported | The key works as described. |
+| no effect yet | The value is stored and displayed. The feature is not implemented yet. |
+| not needed | The value is stored and displayed. The part of Apache Kafka that it tunes does not exist in Milena. |
+| rejected | A non-default value is rejected, because ignoring it would be worse. |
 ";
 
-/// A table of the page: title, what it is about, its keys.
+/// One table of the page: its title, introduction and keys.
 type Section = (&'static str, &'static str, &'static [&'static Key]);
 
-/// The whole page.
+/// Returns the complete page.
 pub fn markdown() -> String {
     let mut page = INTRODUCTION.to_owned();
     let areas: [Section; 6] = [
@@ -44,17 +45,17 @@ pub fn markdown() -> String {
         ("Broker: coordinators", "", broker::coordinators::KEYS),
         (
             "Broker: security",
-            "Keys of TLS can be set for one listener, and then change while brokers run: \
+            "TLS keys can be set per listener, and can then be changed while brokers run: \
                       `listener.name.external.ssl.keystore.location`. [security.md](security.md) has examples.",
             broker::security::KEYS,
         ),
-        ("Broker: tiered storage", "Not built yet.", broker::tier::KEYS),
+        ("Broker: tiered storage", "Not implemented yet.", broker::tier::KEYS),
     ];
     for section in areas {
         table(&mut page, section, update, effect::of_broker);
     }
-    let topics = "Set with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity-type topics`. What is not set \
-                  follows the broker key in the column *default from*.";
+    let topics = "Set with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity-type topics`. An unset key \
+                  takes its value from the broker key in the column *default from*.";
     table(&mut page, ("Topic", topics, topic::KEYS), from_broker, effect::of_topic);
     let groups = "Set with `kafka-configs.sh --entity-type groups`.";
     table(&mut page, ("Group", groups, group::KEYS), from_group, |_| Effect::Kept);
@@ -63,7 +64,7 @@ pub fn markdown() -> String {
     page
 }
 
-/// One table; `extra` fills the column that differs between them.
+/// Appends one table to the page. `extra` fills the column that differs between tables.
 fn table(
     page: &mut String,
     (title, about, keys): Section,
@@ -75,7 +76,7 @@ fn table(
     if !about.is_empty() {
         write!(page, "{about}\n\n").ok();
     }
-    writeln!(page, "| key | type | default | valid | {heading} | importance | here | |").ok();
+    writeln!(page, "| key | type | default | valid | {heading} | importance | status | |").ok();
     writeln!(page, "|---|---|---|---|---|---|---|---|").ok();
     let mut keys: Vec<&Key> = keys.to_vec();
     keys.sort_by_key(|key| key.name);
@@ -113,7 +114,7 @@ fn valid(key: &Key) -> String {
         Valid::GzipLevel => "1 to 9, or -1".to_owned(),
         Valid::AtLeastOneOrNoLimit => "at least 1, or -1".to_owned(),
         Valid::OneOf(all) => words(all),
-        Valid::OneOfIgnoringCase(all) => format!("{}, in any case", words(all)),
+        Valid::OneOfIgnoringCase(all) => format!("{}, case-insensitive", words(all)),
         Valid::Entries(all) => format!("any of {}", words(all)),
         Valid::SomeEntries(all) => format!("at least one of {}", words(all)),
         Valid::SomeEntry => "at least one entry".to_owned(),

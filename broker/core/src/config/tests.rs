@@ -1,4 +1,4 @@
-//! Tables over the registry, and Kafka's words for what it refuses.
+//! Table-driven tests of the registry and of the error messages that match Kafka's.
 
 use bytestring::ByteString;
 
@@ -23,9 +23,9 @@ fn every_default_is_valid_and_every_name_is_declared_once() {
 
 #[test]
 fn refusals_use_the_words_of_kafka() {
-    let refused = |name: &str, value: &str| {
+    let rejected = |name: &str, value: &str| {
         let key = topic::key(name).or_else(|| broker::key(name)).expect("known key");
-        key.parse(value).expect_err("refused").0
+        key.parse(value).expect_err("rejected").0
     };
     let table = [
         (
@@ -81,16 +81,16 @@ fn refusals_use_the_words_of_kafka() {
         ),
     ];
     for (name, value, message) in table {
-        assert_eq!(refused(name, value), message);
+        assert_eq!(rejected(name, value), message);
     }
 }
 
 #[test]
 fn topic_values_are_checked_as_a_set() {
-    let refused = |values: &[(&str, &str)]| topic::validate(values.iter().copied()).expect_err("refused").0;
-    assert_eq!(refused(&[("segment.ms", "5"), ("foo", "x")]), "Unknown topic config name: foo");
+    let rejected = |values: &[(&str, &str)]| topic::validate(values.iter().copied()).expect_err("rejected").0;
+    assert_eq!(rejected(&[("segment.ms", "5"), ("foo", "x")]), "Unknown topic config name: foo");
     assert_eq!(
-        refused(&[("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "3")]),
+        rejected(&[("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "3")]),
         "conflict topic config setting min.compaction.lag.ms (5) > max.compaction.lag.ms (3)"
     );
     assert!(topic::validate([("retention.ms", "5"), ("cleanup.policy", "")].into_iter()).is_ok());
@@ -124,10 +124,10 @@ fn a_topic_follows_its_own_value_then_the_broker_then_the_default() {
     assert!(resolved.cleanup_delete && !resolved.cleanup_compact);
 }
 
-/// As Apache Kafka 4.3.1 answers.
+/// The expected values match the responses of Apache Kafka 4.3.1.
 #[test]
 fn retention_shows_its_synonyms_unless_only_a_weaker_name_is_set() {
-    let shown = |set: &[(&str, &str)]| {
+    let described = |set: &[(&str, &str)]| {
         let mut file = Properties::default();
         set.iter().for_each(|(name, value)| file.set(name, value).unwrap());
         let layers = Layers { own: None, broker: None, cluster: None, file: &file };
@@ -144,10 +144,10 @@ fn retention_shows_its_synonyms_unless_only_a_weaker_name_is_set() {
     };
     let (hours, minutes, ms) =
         (("log.retention.hours", "1"), ("log.retention.minutes", "5"), ("log.retention.ms", "7"));
-    assert_eq!(shown(&[hours]), ["=hours:3600000:5", "=ms::5", "=minutes::5"]);
-    assert_eq!(shown(&[minutes]), ["=minutes:300000:5", "=ms::5", "minutes:5:4 hours:168:5"]);
+    assert_eq!(described(&[hours]), ["=hours:3600000:5", "=ms::5", "=minutes::5"]);
+    assert_eq!(described(&[minutes]), ["=minutes:300000:5", "=ms::5", "minutes:5:4 hours:168:5"]);
     let all = "ms:7:4 hours:1:4 hours:168:5";
-    assert_eq!(shown(&[hours, ms]), [format!("=ms:7:4 {all}"), all.to_owned(), "=minutes::5".to_owned()]);
+    assert_eq!(described(&[hours, ms]), [format!("=ms:7:4 {all}"), all.to_owned(), "=minutes::5".to_owned()]);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn dynamic_values_lie_over_the_file_those_of_one_broker_on_top() {
     assert_eq!(file.overlaid(None, None).properties, file);
 }
 
-/// Apache Kafka refuses each of these, too.
+/// Apache Kafka also rejects each of these.
 #[test]
 fn values_that_do_not_go_together_are_refused_with_both_keys() {
     let table: [(&[(&str, &str)], &str); 8] = [
@@ -241,13 +241,13 @@ fn values_that_do_not_go_together_are_refused_with_both_keys() {
     for (values, message) in table {
         let mut properties = Properties::default();
         values.iter().for_each(|(name, value)| properties.set(name, value).unwrap());
-        let refused = constraints::check(&properties).expect_err("refused").0;
-        assert!(refused.contains(message), "{refused}");
+        let rejected = constraints::check(&properties).expect_err("rejected").0;
+        assert!(rejected.contains(message), "{rejected}");
     }
     let mut properties = Properties::default();
     properties.set("log.retention.hours", "0").unwrap();
     properties.set("log.retention.ms", "5").unwrap();
-    assert_eq!(constraints::check(&properties), Ok(()), "the strongest of the three counts");
+    assert_eq!(constraints::check(&properties), Ok(()), "log.retention.ms takes precedence");
 }
 
 #[test]
@@ -273,6 +273,6 @@ fn stored_values_that_are_no_longer_valid_are_left_out_and_named() {
     let layers = Layers { own: None, broker: None, cluster: Some(&cluster), file: &file };
     let resolved = TopicConfig::resolve(&layers);
     assert_eq!((resolved.retention_ms, resolved.segment_ms), (604_800_000, 604_800_000));
-    let shown = layers.broker(broker::key("log.retention.ms").unwrap()).remove(0);
-    assert_eq!(shown.value.as_deref(), Some("0"), "it can be found, and deleted");
+    let described = layers.broker(broker::key("log.retention.ms").unwrap()).remove(0);
+    assert_eq!(described.value.as_deref(), Some("0"), "the invalid value is still listed, so it can be deleted");
 }

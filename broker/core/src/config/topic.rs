@@ -8,7 +8,7 @@ use super::{ConfigError, Key, Valid, table::keys};
 const HOUR_MS: i64 = 60 * 60 * 1000;
 const MINUTE_MS: i64 = 60 * 1000;
 
-/// The topic key called `name`.
+/// Returns the topic key called `name`.
 pub fn key(name: &str) -> Option<&'static Key> {
     KEYS.iter().copied().find(|key| key.name == name)
 }
@@ -18,11 +18,11 @@ pub fn key(name: &str) -> Option<&'static Key> {
 pub struct Synonym {
     /// The broker key.
     pub key: &'static Key,
-    /// What its value is multiplied by.
+    /// The factor that converts the broker key's value to the topic key's unit.
     pub scale: i64,
 }
 
-/// The broker keys that give `key` its default, the strongest first.
+/// Returns the broker keys that provide the default of `key`, in order of precedence.
 pub fn synonyms(key: &Key) -> Vec<Synonym> {
     let scaled = |key| Synonym { key, scale: 1 };
     match key.name {
@@ -74,7 +74,7 @@ fn same_unit(topic_key: &str) -> Option<&'static Key> {
     broker::key(name)
 }
 
-/// Checks the whole set of values that a topic would have of its own.
+/// Validates the complete set of values to be set on a topic.
 pub fn validate<'a>(values: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> Result<(), ConfigError> {
     if let Some((name, _)) = values.clone().find(|(name, _)| key(name).is_none()) {
         return Err(ConfigError(format!("Unknown topic config name: {name}")));
@@ -82,9 +82,9 @@ pub fn validate<'a>(values: impl Iterator<Item = (&'a str, &'a str)> + Clone) ->
     for (name, value) in values.clone() {
         key(name).map_or(Ok(()), |key| key.parse(value).map(drop))?;
     }
-    let lag = |wanted: &Key| {
-        let own = values.clone().find(|(name, _)| *name == wanted.name).map(|(_, value)| value);
-        own.or(wanted.default).and_then(|text| text.trim().parse::<i64>().ok()).unwrap_or(0)
+    let lag = |lag_key: &Key| {
+        let own = values.clone().find(|(name, _)| *name == lag_key.name).map(|(_, value)| value);
+        own.or(lag_key.default).and_then(|text| text.trim().parse::<i64>().ok()).unwrap_or(0)
     };
     let (min, max) = (lag(&MIN_COMPACTION_LAG_MS), lag(&MAX_COMPACTION_LAG_MS));
     if min > max {
@@ -96,11 +96,11 @@ pub fn validate<'a>(values: impl Iterator<Item = (&'a str, &'a str)> + Clone) ->
     remote_storage(values)
 }
 
-/// Tiered storage is not built: a topic must not believe that it has it.
+/// Rejects `remote.storage.enable=true`, because tiered storage is not implemented.
 fn remote_storage<'a>(mut values: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), ConfigError> {
-    let wanted = values
+    let is_enabled = values
         .any(|(name, value)| name == REMOTE_STORAGE_ENABLE.name && value.trim().eq_ignore_ascii_case("true"));
-    if wanted {
+    if is_enabled {
         let message =
             "Invalid value true for configuration remote.storage.enable: tiered storage is not built yet";
         return Err(ConfigError(message.to_owned()));
@@ -109,49 +109,49 @@ fn remote_storage<'a>(mut values: impl Iterator<Item = (&'a str, &'a str)>) -> R
 }
 
 keys! {
-    /// What happens to old segments: `delete`, `compact`, or both.
+    /// Cleanup policy for old segments: `delete`, `compact`, or both.
     CLEANUP_POLICY "cleanup.policy" List = Some("delete"), Valid::Entries(&["compact", "delete"]), ClusterWide, Medium;
-    /// Effort of gzip where the broker compresses; -1 is the codec's default.
+    /// Compression level when the broker compresses with gzip; -1 is the codec's default.
     COMPRESSION_GZIP_LEVEL "compression.gzip.level" Int = Some("-1"), Valid::GzipLevel, ClusterWide, Medium;
-    /// Effort of lz4 where the broker compresses.
+    /// Compression level when the broker compresses with lz4.
     COMPRESSION_LZ4_LEVEL "compression.lz4.level" Int = Some("9"), Valid::Between(1, 17), ClusterWide, Medium;
-    /// Codec of stored batches: a codec by name, `uncompressed`, or `producer` to keep them as they came.
+    /// Codec of stored batches: a codec name, `uncompressed`, or `producer` to keep the producer's codec.
     COMPRESSION_TYPE "compression.type" String = Some("producer"), Valid::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), ClusterWide, Medium;
-    /// Effort of zstd where the broker compresses.
+    /// Compression level when the broker compresses with zstd.
     COMPRESSION_ZSTD_LEVEL "compression.zstd.level" Int = Some("3"), Valid::Between(-131072, 22), ClusterWide, Medium;
     /// Time for which tombstones stay in a compacted log.
     DELETE_RETENTION_MS "delete.retention.ms" Long = Some("86400000"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Time between the removal of a segment from the log and of its file from the disk.
+    /// Delay between removing a segment from the log and deleting its files.
     FILE_DELETE_DELAY_MS "file.delete.delay.ms" Long = Some("60000"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Records after which the log is synced to the disk.
     FLUSH_MESSAGES "flush.messages" Long = Some("9223372036854775807"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Time after which the log is synced to the disk.
     FLUSH_MS "flush.ms" Long = Some("9223372036854775807"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Replicas whose followers are throttled: `*` or partition:broker entries.
+    /// Replicas whose replication is throttled on the follower side: `*` or partition:broker entries.
     FOLLOWER_REPLICATION_THROTTLED_REPLICAS "follower.replication.throttled.replicas" List = Some(""), Valid::ThrottledReplicas, ClusterWide, Medium;
     /// Bytes of records between two entries of the offset index.
     INDEX_INTERVAL_BYTES "index.interval.bytes" Int = Some("4096"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Segment size, for tests.
     INTERNAL_SEGMENT_BYTES "internal.segment.bytes" Int = None, Valid::Any, ClusterWide, Medium internal;
-    /// Replicas whose leaders are throttled: `*` or partition:broker entries.
+    /// Replicas whose replication is throttled on the leader side: `*` or partition:broker entries.
     LEADER_REPLICATION_THROTTLED_REPLICAS "leader.replication.throttled.replicas" List = Some(""), Valid::ThrottledReplicas, ClusterWide, Medium;
     /// Bytes of a tiered partition kept on local disks; -2 follows `retention.bytes`.
     LOCAL_RETENTION_BYTES "local.retention.bytes" Long = Some("-2"), Valid::AtLeast(-2), ClusterWide, Medium;
     /// Time for which a tiered segment stays on local disks; -2 follows `retention.ms`.
     LOCAL_RETENTION_MS "local.retention.ms" Long = Some("-2"), Valid::AtLeast(-2), ClusterWide, Medium;
-    /// Longest time a record may stay outside compaction.
+    /// Maximum time a record stays ineligible for compaction.
     MAX_COMPACTION_LAG_MS "max.compaction.lag.ms" Long = Some("9223372036854775807"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Largest record batch that is accepted.
     MAX_MESSAGE_BYTES "max.message.bytes" Int = Some("1048588"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// How far a record's timestamp may lie ahead of the broker's clock.
+    /// How far a record's timestamp may be ahead of the broker's clock.
     MESSAGE_TIMESTAMP_AFTER_MAX_MS "message.timestamp.after.max.ms" Long = Some("3600000"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// How far a record's timestamp may lie behind the broker's clock.
+    /// How far a record's timestamp may be behind the broker's clock.
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS "message.timestamp.before.max.ms" Long = Some("9223372036854775807"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Whether a record carries the time of its creation or of its append.
+    /// Whether a record's timestamp is its create time or its log append time.
     MESSAGE_TIMESTAMP_TYPE "message.timestamp.type" String = Some("CreateTime"), Valid::OneOf(&["CreateTime", "LogAppendTime"]), ClusterWide, Medium;
-    /// Share of uncleaned bytes from which the log is worth cleaning.
+    /// Minimum ratio of uncompacted bytes for the log to be compacted.
     MIN_CLEANABLE_DIRTY_RATIO "min.cleanable.dirty.ratio" Double = Some("0.5"), Valid::Ratio(0.0, 1.0), ClusterWide, Medium;
-    /// Shortest time a record stays outside compaction.
+    /// Minimum time a record stays uncompacted.
     MIN_COMPACTION_LAG_MS "min.compaction.lag.ms" Long = Some("0"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Replicas that must be in sync for a write with `acks=all`.
     MIN_INSYNC_REPLICAS "min.insync.replicas" Int = Some("1"), Valid::AtLeast(1), ClusterWide, Medium;
@@ -159,22 +159,22 @@ keys! {
     PREALLOCATE "preallocate" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
     /// Whether tiered data becomes read-only and no new segment is copied.
     REMOTE_LOG_COPY_DISABLE "remote.log.copy.disable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
-    /// Whether turning the tier off deletes what is in it.
+    /// Whether disabling tiered storage deletes the remote data.
     REMOTE_LOG_DELETE_ON_DISABLE "remote.log.delete.on.disable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
     /// Whether the topic is tiered.
     REMOTE_STORAGE_ENABLE "remote.storage.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
-    /// Size from which the oldest segments of a partition are deleted; -1 is unlimited.
+    /// Partition size above which the oldest segments are deleted; -1 is unlimited.
     RETENTION_BYTES "retention.bytes" Long = Some("-1"), Valid::Any, ClusterWide, Medium;
-    /// Time for which a segment is kept; -1 is for ever.
+    /// Time for which a segment is kept; -1 is unlimited.
     RETENTION_MS "retention.ms" Long = Some("604800000"), Valid::AtLeast(-1), ClusterWide, Medium;
-    /// Size at which a new segment is begun.
+    /// Size at which a new segment is rolled.
     SEGMENT_BYTES "segment.bytes" Int = Some("1073741824"), Valid::AtLeast(1048576), ClusterWide, Medium;
     /// Largest size of an index file.
     SEGMENT_INDEX_BYTES "segment.index.bytes" Int = Some("10485760"), Valid::AtLeast(4), ClusterWide, Medium;
-    /// Largest random shortening of `segment.ms`.
+    /// Maximum random jitter subtracted from `segment.ms`.
     SEGMENT_JITTER_MS "segment.jitter.ms" Long = Some("0"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Time after which a new segment is begun.
+    /// Time after which a new segment is rolled.
     SEGMENT_MS "segment.ms" Long = Some("604800000"), Valid::AtLeast(1), ClusterWide, Medium;
-    /// Whether a replica that is not in sync may lead when no other can, at the price of records.
+    /// Whether a replica outside the ISR may become leader as a last resort. This can lose records.
     UNCLEAN_LEADER_ELECTION_ENABLE "unclean.leader.election.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
 }

@@ -1,5 +1,5 @@
-//! Keys that promise what this version does not do. Ignoring them in silence would be worse than not starting, so each
-//! refusal says which line to remove.
+//! Rejects keys that enable features this version does not implement. Ignoring them silently would be worse than failing at
+//! startup, so each error names the line to remove.
 
 use bytestring::ByteString;
 
@@ -7,9 +7,9 @@ use super::broker;
 use super::effect::{self, Effect};
 use super::{ConfigError, Key, Properties};
 
-/// Keys that name Java classes, with those classes of Apache Kafka that have a counterpart here.
+/// Keys that name Java classes, each with the Apache Kafka classes that Milena has an equivalent for.
 const CLASSES: [(&str, &[&str]); 4] = [
-    // What picks the replica that a consumer reads from: the leader, or one in the consumer's rack.
+    // Selects the replica that a consumer reads from: the leader, or a replica in the consumer's rack.
     (
         "replica.selector.class",
         &[
@@ -17,7 +17,7 @@ const CLASSES: [(&str, &[&str]); 4] = [
             "org.apache.kafka.common.replica.RackAwareReplicaSelector",
         ],
     ),
-    // What checks access tokens, and what fetches them. The second ones have the names of older versions.
+    // The handlers that validate and fetch access tokens. The `secured` package holds their names in older Kafka versions.
     (
         "sasl.server.callback.handler.class",
         &[
@@ -42,41 +42,41 @@ const CLASSES: [(&str, &[&str]); 4] = [
         ],
     ),
 ];
-/// The class that accepts access tokens that nobody signed.
+/// The class that accepts unsigned access tokens.
 pub const UNSIGNED_VALIDATOR: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-/// The class that makes them.
+/// The class that creates unsigned access tokens.
 pub const UNSIGNED_LOGIN: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
 
 /// Whether `name` is a security key, with or without the prefix of one listener.
 pub fn is_security(name: &str) -> bool {
-    let of_listener = || name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let listener_key = || name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
     broker::is_security(name)
-        || of_listener().is_some_and(|(_, key)| key.contains("ssl.") || key.contains("sasl."))
+        || listener_key().is_some_and(|(_, key)| key.contains("ssl.") || key.contains("sasl."))
 }
 
-/// Refuses every key that is set to something else than its default and would not be obeyed.
+/// Returns an error if an unsupported key has a non-default value, or if a key names an unsupported class.
 pub fn refuse(properties: &Properties) -> Result<(), ConfigError> {
     let changed = changed(properties);
-    let refused = changed.iter().find(|(_, key, _)| effect::of_broker(key) == Effect::Refused);
-    if let Some((name, key, value)) = refused {
+    let rejected = changed.iter().find(|(_, key, _)| effect::of_broker(key) == Effect::Refused);
+    if let Some((name, key, value)) = rejected {
         let value = if key.is_sensitive() { "[hidden]".to_owned() } else { key.shown(value) };
         return Err(ConfigError(format!("{name}={value} is not built yet: remove this line")));
     }
     check_classes(&changed)
 }
 
-/// What is set to something else than its default, for all listeners or for one.
+/// Returns the keys that have a non-default value, including per-listener keys.
 fn changed(properties: &Properties) -> Vec<(ByteString, &'static Key, &str)> {
     let with_key = |(name, value): (ByteString, _)| {
-        let of_listener = || broker::listener_key(&name).map(|(_, _, key)| key);
-        let key = broker::key(&name).or_else(of_listener)?;
+        let listener_key = || broker::listener_key(&name).map(|(_, _, key)| key);
+        let key = broker::key(&name).or_else(listener_key)?;
         Some((name, key, value))
     };
     let is_default = |key: &Key, value: &str| {
         key.shown(value) == key.default.map(|text| key.shown(text)).unwrap_or_default()
     };
-    let of_all = properties.iter().map(|(name, value)| (ByteString::from(name), value));
-    let set = of_all.chain(properties.of_listeners()).filter_map(with_key);
+    let broker_wide = properties.iter().map(|(name, value)| (ByteString::from(name), value));
+    let set = broker_wide.chain(properties.of_listeners()).filter_map(with_key);
     set.filter(|(_, key, value)| !is_default(key, value)).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Rules of access control: made one by one, removed by filters.
+//! Creates ACLs, and deletes them by filter.
 //!
 //! Source: `AclControlManager` and `AclBindingFilter` of Apache Kafka.
 
@@ -15,9 +15,9 @@ use milena_protocol::messages::metadata_records::{
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Refusal};
 use crate::acl::{CLUSTER, Kind};
 
-/// What stands for everything in a filter.
+/// The code that matches any value in a filter.
 const ANY: i8 = 1;
-/// Patterns that would apply to a name.
+/// The pattern type that selects all patterns that apply to a resource name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
@@ -25,7 +25,7 @@ const KINDS: std::ops::RangeInclusive<i8> = 2..=7;
 const OPERATIONS: std::ops::RangeInclusive<i8> = 2..=15;
 const PERMISSIONS: std::ops::RangeInclusive<i8> = 2..=3;
 
-/// Which rules somebody asks for.
+/// Selects ACLs for DescribeAcls and DeleteAcls.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RuleFilter(DeleteAclsFilter);
 
@@ -50,7 +50,7 @@ impl From<DescribeAclsRequest> for RuleFilter {
 }
 
 impl RuleFilter {
-    /// Whether each of its parts has a meaning.
+    /// Returns an error if the filter contains an unknown code.
     pub fn check(&self) -> Result<(), Refusal> {
         let Self(filter) = self;
         let is_known = (KINDS.contains(&filter.resource_type_filter) || filter.resource_type_filter == ANY)
@@ -63,28 +63,28 @@ impl RuleFilter {
         }
     }
 
-    /// Whether a rule is among those.
-    pub fn matches(&self, rule: &AccessControlEntryRecord) -> bool {
+    /// Returns true if the filter matches the ACL.
+    pub fn matches(&self, acl: &AccessControlEntryRecord) -> bool {
         let Self(filter) = self;
-        let is = |wanted: i8, value: i8| wanted == ANY || wanted == value;
+        let is = |expected: i8, value: i8| expected == ANY || expected == value;
         let is_named =
             filter.resource_name_filter.as_ref().is_none_or(|name| match filter.pattern_type_filter {
-                MATCH if rule.pattern_type == PREFIXED => name.starts_with(&*rule.resource_name),
-                MATCH => *name == rule.resource_name || &*rule.resource_name == "*",
-                _ => *name == rule.resource_name,
+                MATCH if acl.pattern_type == PREFIXED => name.starts_with(&*acl.resource_name),
+                MATCH => *name == acl.resource_name || &*acl.resource_name == "*",
+                _ => *name == acl.resource_name,
             });
-        is(filter.resource_type_filter, rule.resource_type)
-            && (filter.pattern_type_filter == MATCH || is(filter.pattern_type_filter, rule.pattern_type))
+        is(filter.resource_type_filter, acl.resource_type)
+            && (filter.pattern_type_filter == MATCH || is(filter.pattern_type_filter, acl.pattern_type))
             && is_named
-            && filter.principal_filter.as_ref().is_none_or(|principal| *principal == rule.principal)
-            && filter.host_filter.as_ref().is_none_or(|host| *host == rule.host)
-            && is(filter.operation, rule.operation)
-            && is(filter.permission_type, rule.permission_type)
+            && filter.principal_filter.as_ref().is_none_or(|principal| *principal == acl.principal)
+            && filter.host_filter.as_ref().is_none_or(|host| *host == acl.host)
+            && is(filter.operation, acl.operation)
+            && is(filter.permission_type, acl.permission_type)
     }
 }
 
 impl Controller {
-    /// A rule that is there already is a success without a record.
+    /// Creates ACLs. Creating an ACL that already exists succeeds without a record.
     pub(super) fn create_rules(&mut self, creations: Vec<AclCreation>) -> Decision {
         let mut known: BTreeSet<_> = self.image.rule_records().map(identity).collect();
         let mut records: Vec<MetadataRecord> = Vec::new();
@@ -111,8 +111,8 @@ impl Controller {
         if records.len() > RECORDS_PER_REQUEST_MAX {
             let message =
                 format!("Cannot create more than {RECORDS_PER_REQUEST_MAX} acls in a single operation.");
-            let refusal = Refusal::new(ErrorCode::PolicyViolation, message);
-            return (Vec::new(), ControllerReply::RulesCreated(vec![Err(refusal); results.len()]));
+            let rejection = Refusal::new(ErrorCode::PolicyViolation, message);
+            return (Vec::new(), ControllerReply::RulesCreated(vec![Err(rejection); results.len()]));
         }
         (records, ControllerReply::RulesCreated(results))
     }
@@ -123,8 +123,8 @@ impl Controller {
         for filter in filters {
             results.push(filter.check().map(|()| {
                 let matching: Vec<_> =
-                    self.image.rule_records().filter(|rule| filter.matches(rule)).cloned().collect();
-                removed.extend(matching.iter().map(|rule| rule.id));
+                    self.image.rule_records().filter(|acl| filter.matches(acl)).cloned().collect();
+                removed.extend(matching.iter().map(|acl| acl.id));
                 matching
             }));
         }
@@ -132,8 +132,8 @@ impl Controller {
             let message = format!(
                 "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
             );
-            let refusal = Refusal::new(ErrorCode::InvalidRequest, message);
-            return (Vec::new(), ControllerReply::RulesDeleted(vec![Err(refusal); results.len()]));
+            let rejection = Refusal::new(ErrorCode::InvalidRequest, message);
+            return (Vec::new(), ControllerReply::RulesDeleted(vec![Err(rejection); results.len()]));
         }
         let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
         (records, ControllerReply::RulesDeleted(results))
@@ -142,12 +142,12 @@ impl Controller {
 
 type Identity = (i8, i8, String, String, String, i8, i8);
 
-/// All of a rule but its id.
-fn identity(rule: &AccessControlEntryRecord) -> Identity {
+/// Returns all fields of an ACL except its id.
+fn identity(acl: &AccessControlEntryRecord) -> Identity {
     let text = |text: &bytestring::ByteString| text.to_string();
-    let (kind, pattern) = (rule.resource_type, rule.pattern_type);
-    let names = (text(&rule.resource_name), text(&rule.principal), text(&rule.host));
-    (kind, pattern, names.0, names.1, names.2, rule.operation, rule.permission_type)
+    let (kind, pattern) = (acl.resource_type, acl.pattern_type);
+    let names = (text(&acl.resource_name), text(&acl.principal), text(&acl.host));
+    (kind, pattern, names.0, names.1, names.2, acl.operation, acl.permission_type)
 }
 
 fn check(creation: &AclCreation) -> Result<(), Refusal> {

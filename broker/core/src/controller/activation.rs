@@ -1,4 +1,4 @@
-//! What a controller writes first into an empty metadata log.
+//! The records that a controller writes first to an empty metadata log.
 
 use milena_protocol::messages::metadata_records::{
     BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
@@ -8,8 +8,9 @@ use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::ResourceType;
 use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, SUPPORTED};
 
-/// The records of a new cluster, one metadata transaction: the feature levels it starts with, and what they need. Eligible
-/// leader replicas need one `min.insync.replicas` of all brokers: the one that this node is configured with.
+/// Returns the bootstrap records of a new cluster as one metadata transaction: the initial feature levels and the configuration
+/// that they require. Eligible leader replicas require a cluster-wide `min.insync.replicas`, which is taken from this node's
+/// configuration.
 pub fn bootstrap_records(
     levels: impl IntoIterator<Item = MetadataRecord>,
     min_insync_replicas: i32,
@@ -28,7 +29,7 @@ pub fn bootstrap_records(
     records
 }
 
-/// Sets or removes the `min.insync.replicas` of a broker, or of all.
+/// Returns the record that sets or removes `min.insync.replicas` for a broker, or cluster-wide if `broker` is empty.
 pub(super) fn min_isr_record(broker: &str, value: Option<i32>) -> MetadataRecord {
     ConfigRecord {
         resource_type: ResourceType::Broker as i8,
@@ -39,7 +40,7 @@ pub(super) fn min_isr_record(broker: &str, value: Option<i32>) -> MetadataRecord
     .into()
 }
 
-/// The feature levels of a new cluster. The level of the quorum's own records is a control record, not one of these.
+/// Returns the feature level records of a new cluster. `kraft.version` is excluded because it is stored in a control record.
 pub fn feature_records() -> impl Iterator<Item = MetadataRecord> {
     let finalized = SUPPORTED.iter().filter(|feature| feature.name != KRAFT_VERSION && feature.initial > 0);
     finalized.map(|feature| {

@@ -1,23 +1,25 @@
-//! The one place where a change of a partition is made: who leads it, its ISR, who stays eligible, its replicas.
+//! Builds every change to a partition: its leader, ISR, eligible leader replicas (ELR) and replica assignment.
 //!
-//! A [`Change`] starts from the partition as it is, is given what is wanted, and [`Change::build`] makes the record:
+//! A [`Change`] starts from the current partition state. The caller sets the target state, and [`Change::build`] creates the
+//! record:
 //!
-//! 1. A reassignment whose new replicas are all in the ISR ends: the replicas on their way out are gone.
-//! 2. Where eligible leader replicas are kept (KIP-966) and the ISR falls below `min.insync.replicas`, who leaves it stays
-//!    eligible; at or above that minimum nobody has to be.
-//! 3. A leader is elected where the present one may not stay, or where a better one is asked for.
-//! 4. The leader epoch grows with every new leader, and when a replica goes away.
+//! 1. A reassignment completes if all new replicas are in the ISR. The replicas marked for removal are then dropped.
+//! 2. If ELR is enabled (KIP-966) and the ISR falls below `min.insync.replicas`, replicas that leave the ISR join the ELR. If the
+//!    ISR has at least that size, the ELR is cleared.
+//! 3. A leader is elected if the current leader cannot remain, or if the preferred leader is requested.
+//! 4. The leader epoch increases when the leader changes or a replica is removed.
 //!
-//! | who is elected | if |
+//! | candidate, in order | condition |
 //! |---|---|
-//! | the preferred replica | it is asked for, and in the ISR |
-//! | the present leader | in the ISR |
-//! | the first replica | in the ISR, or eligible where the ISR is empty |
-//! | the last known leader, uncleanly | ISR and eligible replicas are empty |
-//! | the first replica that is alive, uncleanly | unclean election is wanted |
-//! | the first broker that is alive, with an empty log | unclean election is wanted, and the logs of all replicas are gone, or a person asks for it |
+//! | the preferred replica | a preferred election is requested, and the replica is in the ISR |
+//! | the current leader | it is in the ISR |
+//! | the first replica | it is in the ISR, or in the ELR if the ISR is empty |
+//! | the last known leader (unclean) | the ISR and the ELR are empty |
+//! | the first live replica (unclean) | unclean election is enabled or requested |
+//! | the first live broker, with an empty log | unclean election is enabled and all logs are lost, or an admin requests it |
 //!
-//! All but the last must be alive with their directory online. An unclean leader is the whole ISR and has to recover.
+//! Except in the last row, the broker must be alive and the replica's directory must be online. After an unclean election the
+//! leader is the only ISR member and must recover.
 //!
 //! Source: `PartitionChangeBuilder` and `PartitionReassignmentReplicas` of Apache Kafka 4.3; KIP-455, KIP-966.
 
@@ -30,25 +32,25 @@ use super::view::{NO_LEADER, Rules, Turnover, View};
 use crate::metadata::PartitionImage;
 use crate::metadata::directory::{INCOMPLETE, LOST};
 
-/// The leader has everything that was committed.
+/// Leader recovery state: the leader has all committed records.
 pub(super) const RECOVERED: i8 = 0;
-/// The leader was elected uncleanly.
+/// Leader recovery state: the leader was elected uncleanly.
 pub(super) const RECOVERING: i8 = 1;
 
-/// Which leader is wanted.
+/// The type of leader election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Election {
-    /// The first replica, if it is in the ISR.
+    /// Elects the first replica if it is in the ISR.
     Preferred,
-    /// Any that loses nothing.
+    /// Elects any replica that has all committed records.
     Online,
-    /// Rather one that loses records than none.
+    /// Accepts a leader that lacks committed records if there is no other candidate.
     Unclean,
-    /// The same, and rather one without any record than none.
+    /// Like `Unclean`, but also accepts a leader with an empty log.
     FromNothing,
 }
 
-/// A change to be made.
+/// A builder for one partition change.
 #[derive(Debug, Clone)]
 pub(super) struct Change<'a> {
     view: View<'a>,
@@ -63,12 +65,12 @@ pub(super) struct Change<'a> {
     pub(super) removing: Vec<NodeId>,
     pub(super) adding: Vec<NodeId>,
     pub(super) recovery: i8,
-    /// A broker says where its replica is.
+    /// A new log directory for one broker's replica.
     pub(super) placed: Option<(NodeId, Uuid)>,
     eligible: Vec<NodeId>,
 }
 
-/// Who is elected.
+/// The result of an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Elected {
     leader: NodeId,
@@ -80,14 +82,14 @@ impl<'a> Change<'a> {
         view: View<'a>,
         (topic, index): (TopicId, PartitionIndex),
         before: &'a PartitionImage,
-        rules: Rules,
+        policy: Rules,
     ) -> Self {
         Self {
             view,
             topic,
             index,
             before,
-            rules,
+            rules: policy,
             turnover: Turnover::None,
             election: Election::Online,
             isr: before.isr.clone(),
@@ -100,7 +102,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The record of the change; `None` if nothing changes.
+    /// Returns the record for this change, or `None` if nothing changes.
     pub(super) fn build(mut self) -> Option<PartitionChangeRecord> {
         self.complete_reassignment();
         self.keep_eligible();
@@ -117,7 +119,7 @@ impl<'a> Change<'a> {
         (record != unchanged).then_some(record)
     }
 
-    /// Ends a reassignment when everybody who is to be added is in the ISR, and somebody stays.
+    /// Completes a reassignment if all added replicas are in the ISR and the resulting ISR is not empty.
     fn complete_reassignment(&mut self) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
@@ -128,7 +130,7 @@ impl<'a> Change<'a> {
         let (isr, replicas) = (stay(&self.isr), stay(&self.replicas));
         let all_in_isr = |nodes: &[NodeId]| nodes.iter().all(|node| isr.contains(node));
         let shrinks = self.adding.len() < self.removing.len();
-        // Fewer replicas than before: the ISR must not suffer by it.
+        // When the replication factor decreases, wait until all remaining replicas are in the ISR.
         if isr.is_empty() || !all_in_isr(&self.adding) || shrinks && !all_in_isr(&replicas) {
             return;
         }
@@ -137,7 +139,7 @@ impl<'a> Change<'a> {
         self.removing.clear();
     }
 
-    /// Who leaves an ISR that is smaller than its minimum has everything that was committed.
+    /// Updates the ELR. A replica that leaves an ISR smaller than the minimum still has all committed records.
     fn keep_eligible(&mut self) {
         if !self.view.has_elr() {
             return;
@@ -146,11 +148,11 @@ impl<'a> Change<'a> {
             self.eligible.clear();
             return;
         }
-        let were: BTreeSet<NodeId> = self.eligible.iter().chain(&self.before.isr).copied().collect();
+        let candidates: BTreeSet<NodeId> = self.eligible.iter().chain(&self.before.isr).copied().collect();
         let stays = |node: &NodeId| {
             self.replicas.contains(node) && !self.isr.contains(node) && self.turnover != Turnover::Lost(*node)
         };
-        self.eligible = were.into_iter().filter(stays).collect();
+        self.eligible = candidates.into_iter().filter(stays).collect();
     }
 
     fn elect(&self) -> Elected {
@@ -170,14 +172,15 @@ impl<'a> Change<'a> {
         is_forced.then(forced).flatten().map_or(clean(NO_LEADER), unclean)
     }
 
-    /// A replica that has lost some records has more than one that has lost its log.
+    /// Returns a live replica that has lost only some records. It is a better leader than a replica that has lost its whole log.
     fn incomplete_leader(&self) -> Option<NodeId> {
         let is_incomplete = |node: &NodeId| self.before.directory(*node) == Some(INCOMPLETE);
         let mut incomplete = self.replicas.iter().copied().filter(is_incomplete);
         incomplete.find(|node| self.view.may_lead(self.turnover, *node))
     }
 
-    /// A broker that begins another log in place of one that is gone. A person may also give up one that is out of reach.
+    /// Returns a live broker to lead with an empty log. This requires that all logs are lost, or that an admin accepts the loss
+    /// of logs that are unreachable.
     fn leader_from_nothing(&self) -> Option<NodeId> {
         let are_gone = || self.replicas.iter().all(|node| self.directory(*node) == LOST);
         let may_begin = self.election == Election::FromNothing || are_gone();
@@ -189,22 +192,23 @@ impl<'a> Change<'a> {
         has_all && self.may_lead(node)
     }
 
-    /// Alive, and with the directory of its replica online. Who has no replica yet has nothing to lead with.
+    /// Returns true if the broker is alive, already has a replica of the partition, and the replica's directory is online.
     fn may_lead(&self, node: NodeId) -> bool {
         let has_replica = self.before.replicas.contains(&node);
         has_replica && self.view.may_lead(self.turnover, node) && self.is_online(node)
     }
 
-    /// Whether the directory of the replica is.
+    /// Returns true if the replica's log directory is online.
     fn is_online(&self, node: NodeId) -> bool {
         self.view.image.broker(node).is_some_and(|broker| broker.has_online(self.directory(node)))
     }
 
-    /// The leader that was the last one to lead, where nobody else could know what was committed.
+    /// Returns the last known leader if the ISR and the ELR are empty, which means that no replica is known to have all committed
+    /// records.
     fn last_known_leader(&self) -> Option<NodeId> {
         let [last] = *self.before.last_known_elr.as_slice() else { return None };
-        let nobody_is_eligible = self.eligible.is_empty() && self.isr.is_empty();
-        (self.view.has_elr() && nobody_is_eligible && self.may_lead(last)).then_some(last)
+        let no_clean_candidate = self.eligible.is_empty() && self.isr.is_empty();
+        (self.view.has_elr() && no_clean_candidate && self.may_lead(last)).then_some(last)
     }
 
     fn set_leader(&mut self, record: &mut PartitionChangeRecord) {
@@ -236,14 +240,14 @@ impl<'a> Change<'a> {
         if self.eligible != self.before.eligible_leader_replicas {
             record.eligible_leader_replicas = Some(numbers(&self.eligible));
         }
-        // Nobody is left: without eligible replicas the last member stays, because nobody else has what it has.
+        // Without ELR, the last member stays in the ISR, because it is the only replica with all committed records.
         let may_empty = !self.isr.is_empty() || self.view.has_elr();
         if record.isr.is_none() && may_empty && self.isr != self.before.isr {
             record.isr = Some(numbers(&self.isr));
         }
     }
 
-    /// The last leader is remembered while there is none.
+    /// Records the last leader when the partition becomes leaderless, and clears it when a leader is elected.
     fn set_last_known_leader(&self, record: &mut PartitionChangeRecord) {
         let known = &self.before.last_known_elr;
         if !self.view.has_elr() {

@@ -1,7 +1,7 @@
-//! Quotas of clients: each entity of a request by itself, wholly or not at all. Only what changes becomes a record.
+//! AlterClientQuotas. Each entity in a request is changed independently and atomically. Only changed values produce records.
 //!
-//! Source: `ClientQuotaControlManager` of Apache Kafka. Deliberate differences: an entity that is named twice keeps its quotas
-//! (Kafka changes them and answers with an error); a value that is no number is refused.
+//! Source: `ClientQuotaControlManager` of Apache Kafka. Deliberate differences: an entity that appears twice in a request keeps
+//! its quotas (Kafka changes them and returns an error), and NaN is rejected.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use crate::metadata::{QuotaEntity, quota_record};
 use crate::quota::Kind;
 use crate::quota::limits::{CLIENT_ID, IP, USER};
 
-/// The next larger number is no `long` of Java.
+/// The largest value of a Java `long`.
 const LONG_MAX: f64 = i64::MAX as f64;
 const INT_MAX: f64 = i32::MAX as f64;
 
@@ -38,9 +38,9 @@ impl Controller {
         if records.clone().count() > RECORDS_PER_REQUEST_MAX {
             let message =
                 format!("Cannot change more than {RECORDS_PER_REQUEST_MAX} quotas in a single operation.");
-            let refusal = Refusal::new(ErrorCode::PolicyViolation, message);
-            let refused = outcomes.into_keys().map(|entity| (entity, Err(refusal.clone())));
-            return (Vec::new(), ControllerReply::QuotasAltered(refused.collect()));
+            let rejection = Refusal::new(ErrorCode::PolicyViolation, message);
+            let rejected = outcomes.into_keys().map(|entity| (entity, Err(rejection.clone())));
+            return (Vec::new(), ControllerReply::QuotasAltered(rejected.collect()));
         }
         let records = if validate_only { Vec::new() } else { records.cloned().collect() };
         let results = outcomes.into_iter().map(|(entity, outcome)| (entity, outcome.map(drop)));
@@ -78,14 +78,14 @@ fn invalid(message: String) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
-/// As Kafka prints it.
+/// Formats an entity as Kafka does.
 fn text(entity: &QuotaEntity) -> String {
     let name = |name: &Option<ByteString>| name.as_deref().unwrap_or("null").to_owned();
     let names: Vec<String> = entity.iter().map(|(kind, it)| format!("{kind}={}", name(it))).collect();
     format!("ClientQuotaEntity(entries={{{}}})", names.join(", "))
 }
 
-/// What may be limited for an entity. `hosts` are names that have an address.
+/// Validates an entity and returns the quota types that apply to it. `hosts` contains the host names that could be resolved.
 fn kinds(entity: &QuotaEntity, hosts: &BTreeSet<ByteString>) -> Result<&'static [Kind], Refusal> {
     if let Some(kind) = entity.keys().find(|kind| ![USER, CLIENT_ID, IP].contains(&&***kind)) {
         return Err(invalid(format!("Unhandled client quota entity type: {kind}")));
@@ -113,7 +113,7 @@ fn check_value(kinds: &[Kind], key: &str, value: f64) -> Result<(), Refusal> {
     let Some(kind) = kinds.iter().find(|kind| kind.key() == key) else {
         return Err(invalid(format!("Invalid configuration key {key}")));
     };
-    // No number is not above 0 either.
+    // This comparison also rejects NaN.
     if !matches!(value.partial_cmp(&0.0), Some(std::cmp::Ordering::Greater)) {
         return Err(invalid(format!("Quota {key} must be greater than 0")));
     }

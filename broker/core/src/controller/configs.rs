@@ -1,7 +1,7 @@
-//! Configurations: incremental changes and whole replacements, validated as the whole they lead to.
+//! IncrementalAlterConfigs and AlterConfigs. Both validate the complete configuration that would result.
 //!
-//! Deliberate difference from Apache Kafka, which stores every name it does not know on a broker for the sake of
-//! plugged-in classes: there are none here, so an unknown broker key is refused.
+//! Deliberate difference: Apache Kafka stores unknown broker keys because plug-in classes may read them. Milena has no plug-ins,
+//! so it rejects unknown broker keys.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topi
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
 
-/// What to do with a value, by its number on the wire.
+/// An IncrementalAlterConfigs operation, in the order of its wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Set,
@@ -43,14 +43,14 @@ impl Operation {
 }
 
 impl Controller {
-    /// Changes single values.
+    /// Changes individual values.
     pub(super) fn alter_configs(
         &mut self,
         resources: &[AlterConfigsResource],
         validate_only: bool,
     ) -> Decision {
-        let id = |wanted: &AlterConfigsResource| (wanted.resource_type, wanted.resource_name.clone());
-        self.clear_eligible(decide(resources, validate_only, id, |wanted| self.alter(wanted)))
+        let id = |requested: &AlterConfigsResource| (requested.resource_type, requested.resource_name.clone());
+        self.clear_eligible(decide(resources, validate_only, id, |requested| self.alter(requested)))
     }
 
     /// Replaces all values of a resource.
@@ -59,26 +59,26 @@ impl Controller {
         resources: &[alter_configs::AlterConfigsResource],
         validate_only: bool,
     ) -> Decision {
-        let id = |wanted: &alter_configs::AlterConfigsResource| {
-            (wanted.resource_type, wanted.resource_name.clone())
+        let id = |requested: &alter_configs::AlterConfigsResource| {
+            (requested.resource_type, requested.resource_name.clone())
         };
-        self.clear_eligible(decide(resources, validate_only, id, |wanted| self.replace(wanted)))
+        self.clear_eligible(decide(resources, validate_only, id, |requested| self.replace(requested)))
     }
 
-    fn replace(&self, wanted: &alter_configs::AlterConfigsResource) -> Result<Vec<MetadataRecord>, Refusal> {
-        let kind = wanted.resource_type;
+    fn replace(&self, requested: &alter_configs::AlterConfigsResource) -> Result<Vec<MetadataRecord>, Refusal> {
+        let kind = requested.resource_type;
         if ResourceType::from_code(kind).is_none_or(|kind| kind == ResourceType::BrokerLogger) {
             let message = format!("Unknown resource type {kind}");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        let resource = self.check_resource(kind, &wanted.resource_name, "")?;
-        check_names(wanted.configs.iter().map(|config| &config.name))?;
+        let resource = self.check_resource(kind, &requested.resource_name, "")?;
+        check_names(requested.configs.iter().map(|config| &config.name))?;
         check_values(
-            wanted.configs.iter().filter(|config| config.value.is_none()).map(|config| &config.name),
+            requested.configs.iter().filter(|config| config.value.is_none()).map(|config| &config.name),
         )?;
         let before = self.image.config(&resource).cloned().unwrap_or_default();
         let value = |config: &Replacement| Some((config.name.clone(), config.value.clone()?));
-        let after: Values = wanted.configs.iter().filter_map(value).collect();
+        let after: Values = requested.configs.iter().filter_map(value).collect();
         check_sizes(after.values())?;
         self.validate(&resource, &after, &after.keys().collect())?;
         self.check_min_isr(&resource, &before, &after)?;
@@ -86,16 +86,16 @@ impl Controller {
         Ok(changes(&resource, &before, &after))
     }
 
-    fn alter(&self, wanted: &AlterConfigsResource) -> Result<Vec<MetadataRecord>, Refusal> {
-        let logger = wanted.configs.first().map_or("", |config| &config.name);
-        let resource = self.check_resource(wanted.resource_type, &wanted.resource_name, logger)?;
-        check_shape(&wanted.configs)?;
+    fn alter(&self, requested: &AlterConfigsResource) -> Result<Vec<MetadataRecord>, Refusal> {
+        let logger = requested.configs.first().map_or("", |config| &config.name);
+        let resource = self.check_resource(requested.resource_type, &requested.resource_name, logger)?;
+        check_shape(&requested.configs)?;
         let before = self.image.config(&resource).cloned().unwrap_or_default();
         let mut after = before.clone();
-        for config in &wanted.configs {
+        for config in &requested.configs {
             apply(&resource, config, &mut after)?;
         }
-        let touched: BTreeSet<&ByteString> = wanted.configs.iter().map(|config| &config.name).collect();
+        let touched: BTreeSet<&ByteString> = requested.configs.iter().map(|config| &config.name).collect();
         check_sizes(touched.iter().filter_map(|name| after.get(*name)))?;
         self.validate(&resource, &after, &touched)?;
         self.check_min_isr(&resource, &before, &after)?;
@@ -128,8 +128,8 @@ impl Controller {
         }
     }
 
-    /// Judges what a resource would have. Values that are not touched and that an older version took do not stand in the way
-    /// of others.
+    /// Validates the resulting configuration of a resource. Invalid values that an older version stored are skipped unless the
+    /// request changes them, so they do not block other changes.
     fn validate(
         &self,
         resource: &ConfigResource,
@@ -137,21 +137,21 @@ impl Controller {
         touched: &BTreeSet<&ByteString>,
     ) -> Result<(), Refusal> {
         let invalid = |code: ErrorCode| move |error: crate::config::ConfigError| Refusal::new(code, error.0);
-        let is_judged = |(name, value): &(&ByteString, &ByteString)| {
+        let is_checked = |(name, value): &(&ByteString, &ByteString)| {
             touched.contains(name) || key(resource, name).is_some_and(|key| key.parse(value).is_ok())
         };
-        let judged = values.iter().filter(is_judged).map(|(name, value)| (&**name, &**value));
+        let checked = values.iter().filter(is_checked).map(|(name, value)| (&**name, &**value));
         match resource.resource_type {
             ResourceType::Topic => {
                 let name = topic_name::validate(&resource.name);
                 name.map_err(|message| Refusal::new(ErrorCode::InvalidTopicException, message))?;
-                topic::validate(judged).map_err(invalid(ErrorCode::InvalidConfig))
+                topic::validate(checked).map_err(invalid(ErrorCode::InvalidConfig))
             }
             ResourceType::Group => {
-                group::validate(judged, &self.settings.properties).map_err(invalid(ErrorCode::InvalidConfig))
+                group::validate(checked, &self.settings.properties).map_err(invalid(ErrorCode::InvalidConfig))
             }
             ResourceType::ClientMetrics => {
-                client_metrics::validate(judged).map_err(|(code, error)| Refusal::new(code, error.0))
+                client_metrics::validate(checked).map_err(|(code, error)| Refusal::new(code, error.0))
             }
             ResourceType::Broker => {
                 let set = values.iter().filter(|(name, _)| touched.contains(name));
@@ -163,7 +163,8 @@ impl Controller {
         }
     }
 
-    /// Refuses what a broker would ignore. Brokers may have other files than this node; only what is touched counts.
+    /// Rejects values that a broker would ignore. Only changed keys are checked, because brokers may have a different static
+    /// configuration than this node.
     fn check_effect<'a>(
         &self,
         resource: &ConfigResource,
@@ -172,21 +173,21 @@ impl Controller {
     ) -> Result<(), Refusal> {
         let touched: BTreeSet<&str> = touched.collect();
         let file = &self.settings.properties;
-        let overlaid = if resource.name.is_empty() {
+        let effective = if resource.name.is_empty() {
             file.overlaid(Some(values), None)
         } else {
-            let of_all = self.image.config(&ConfigResource::new(ResourceType::Broker, ""));
-            file.overlaid(of_all, None).properties.overlaid(None, Some(values))
+            let cluster_wide = self.image.config(&ConfigResource::new(ResourceType::Broker, ""));
+            file.overlaid(cluster_wide, None).properties.overlaid(None, Some(values))
         };
-        // Another broker has other directories.
+        // Other brokers have different log directories, so `cordoned.log.dirs` is checked only for this node.
         let is_own = *resource.name == *self.settings.node_id.to_string();
-        let is_judged =
+        let is_checked =
             |name: &str| touched.contains(name) && (is_own || name != log::CORDONED_LOG_DIRS.name);
-        let ignored = overlaid.ignored.into_iter().find(|ignored| is_judged(&ignored.name));
+        let ignored = effective.ignored.into_iter().find(|ignored| is_checked(&ignored.name));
         ignored.map_or(Ok(()), |ignored| Err(Refusal::new(ErrorCode::InvalidRequest, ignored.reason.0)))
     }
 
-    /// Where Apache Kafka tracks eligible leaders (KIP-966) every broker must have one minimum of in-sync replicas.
+    /// With eligible leader replicas (KIP-966), all brokers must have the same `min.insync.replicas`, as in Apache Kafka.
     fn check_min_isr(
         &self,
         resource: &ConfigResource,
@@ -198,17 +199,17 @@ impl Controller {
         if !has_elr || resource.resource_type != ResourceType::Broker || before.get(key) == after.get(key) {
             return Ok(());
         }
-        let refused = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        let reject = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
         match after.get(key) {
             _ if !resource.name.is_empty() => {
-                refused(format!("Broker-level {key} cannot be altered while ELR is enabled."))
+                reject(format!("Broker-level {key} cannot be altered while ELR is enabled."))
             }
-            None => refused(format!("Cluster-level {key} cannot be removed while ELR is enabled.")),
+            None => reject(format!("Cluster-level {key} cannot be removed while ELR is enabled.")),
             Some(_) => Ok(()),
         }
     }
 
-    /// Values are judged before the topic is looked for.
+    /// Checks that the topic exists. This runs after the values are validated.
     fn check_existence(&self, resource: &ConfigResource) -> Result<(), Refusal> {
         if resource.resource_type != ResourceType::Topic || self.image.topic(&resource.name).is_some() {
             return Ok(());
@@ -218,7 +219,7 @@ impl Controller {
     }
 }
 
-/// Each resource by itself; one that is named twice is refused.
+/// Processes each resource independently. Rejects a resource that appears twice.
 fn decide<R>(
     resources: &[R],
     validate_only: bool,
@@ -244,7 +245,7 @@ fn decide<R>(
     (records, ControllerReply::ConfigsAltered(results))
 }
 
-/// Names once each, and a value where the operation needs one.
+/// Checks that names are unique, operations are known, and every operation except DELETE has a value.
 fn check_shape(configs: &[AlterableConfig]) -> Result<(), Refusal> {
     check_names(configs.iter().map(|config| &config.name))?;
     let null = |c: &&AlterableConfig| {
@@ -268,7 +269,7 @@ fn check_names<'a>(mut names: impl Iterator<Item = &'a ByteString>) -> Result<()
     Err(Refusal::new(ErrorCode::InvalidRequest, "Error due to duplicate config keys"))
 }
 
-/// Refuses the names that lack a value.
+/// Returns an error that lists the keys without a value, if there are any.
 fn check_values<'a>(lacking: impl Iterator<Item = &'a ByteString>) -> Result<(), Refusal> {
     let names: Vec<&str> = lacking.map(|name| &**name).collect();
     if names.is_empty() {
@@ -278,7 +279,7 @@ fn check_values<'a>(lacking: impl Iterator<Item = &'a ByteString>) -> Result<(),
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
-/// Refuses values that would be too long for a record.
+/// Rejects values that are too long for a record.
 pub(super) fn check_sizes<'a>(mut values: impl Iterator<Item = &'a ByteString>) -> Result<(), Refusal> {
     if values.all(|value| value.len() <= STRING_BYTES_MAX) {
         return Ok(());
@@ -319,7 +320,7 @@ fn apply(resource: &ConfigResource, config: &AlterableConfig, values: &mut Value
     Ok(())
 }
 
-/// Only lists of topics and brokers grow and shrink by entries, as in Apache Kafka.
+/// Returns true if APPEND and SUBTRACT apply to the key. As in Apache Kafka, they apply only to list keys of topics and brokers.
 fn is_splittable(resource: &ConfigResource, key: &Key) -> bool {
     matches!(resource.resource_type, ResourceType::Topic | ResourceType::Broker)
         && key.value_type == Type::List
@@ -337,7 +338,7 @@ fn combined(current: &str, change: &str, operation: Operation) -> String {
     entries.join(",")
 }
 
-/// Whether a broker key can change while brokers run, for one or for all of them.
+/// Checks that a broker key can be updated dynamically, either cluster-wide (`is_default`) or per broker.
 fn check_changeable(name: &str, is_default: bool) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let Some(key) = broker::key(name).or_else(|| broker::listener_key(name).map(|(_, _, key)| key)) else {
@@ -353,13 +354,13 @@ fn check_changeable(name: &str, is_default: bool) -> Result<(), Refusal> {
         Update::PerBroker if is_of_listeners(key) => invalid(format!(
             "These security configs can be dynamically updated only per-listener using the listener prefix: {name}"
         )),
-        // Accepting what is not obeyed would be worse.
+        // Rejecting the change is better than accepting a value that has no effect.
         Update::PerBroker => invalid(format!("Changing {name} while a broker runs is not built yet")),
         Update::ClusterWide => Ok(()),
     }
 }
 
-/// Whether a key secures listeners, one at a time.
+/// Returns true for security keys that can be updated dynamically only per listener.
 fn is_of_listeners(key: &Key) -> bool {
     key.name.starts_with("ssl.")
         || [&security::SASL_ENABLED_MECHANISMS, &security::SASL_JAAS_CONFIG].contains(&key)

@@ -1,4 +1,4 @@
-//! Passwords of users (KIP-554): each user of a request by itself.
+//! AlterUserScramCredentials (KIP-554). Each user in a request succeeds or fails independently.
 //!
 //! Source: `ScramControlManager` of Apache Kafka.
 
@@ -13,9 +13,9 @@ use milena_protocol::messages::metadata_records::{
 use super::request::{AlterUserScramCredentials, CredentialRemoval};
 use super::{Controller, ControllerReply, Decision, Refusal};
 
-/// How often a password may be hashed.
+/// The allowed range of SCRAM iteration counts.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
-/// Kafka's numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
+/// Kafka's codes for SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: std::ops::RangeInclusive<i8> = 1..=2;
 
 impl Controller {
@@ -38,8 +38,8 @@ impl Controller {
             };
             let outcome = match outcomes.remove(&user) {
                 None => outcome,
-                // What was wrong first is told.
-                Some(Err(refusal)) => Err(refusal),
+                // Report the first error for the user.
+                Some(Err(rejection)) => Err(rejection),
                 Some(Ok(_)) => twice(),
             };
             outcomes.insert(user, outcome);
@@ -73,10 +73,10 @@ fn check_user(user: &str, mechanism: i8) -> Result<(), Refusal> {
 
 fn check_credential(credential: &UserScramCredentialRecord) -> Result<(), Refusal> {
     check_user(&credential.name, credential.mechanism)?;
-    let refused = |reason| Err(Refusal::new(ErrorCode::UnacceptableCredential, reason));
+    let reject = |reason| Err(Refusal::new(ErrorCode::UnacceptableCredential, reason));
     match credential.iterations {
-        few if few < *ITERATIONS.start() => refused("Too few iterations"),
-        many if many > *ITERATIONS.end() => refused("Too many iterations"),
+        few if few < *ITERATIONS.start() => reject("Too few iterations"),
+        many if many > *ITERATIONS.end() => reject("Too many iterations"),
         _ => Ok(()),
     }
 }

@@ -1,12 +1,12 @@
-//! AssignReplicasToDirs: a broker says in which of its log directories replicas are.
+//! AssignReplicasToDirs: a broker reports which log directory holds each of its replicas.
 //!
-//! - Who is not a replica of the partition is NOT_LEADER_OR_FOLLOWER.
-//! - A replica in a directory that is not online leaves the ISR, and its broker leads the partition no more.
-//! - A replica that its broker reports as [`LOST`] has no log: the broker is not eligible to lead the partition either.
-//! - The same holds for an [`INCOMPLETE`] one. Once its broker names its directory again, it counts like a replica after an
-//!   unclean shutdown.
-//! - A new log in place of one that is gone stays [`LOST`] until the replica is in sync: until then others have more.
-//!   Apache Kafka lets it lead, without records.
+//! - If the broker is not a replica of the partition, the error is NOT_LEADER_OR_FOLLOWER.
+//! - A replica in an offline directory leaves the ISR and loses its leadership.
+//! - A replica that is reported as [`LOST`] has no log, so it also leaves the eligible leader replicas.
+//! - The same applies to an [`INCOMPLETE`] replica. Once the broker reports its directory again, it is treated like a replica
+//!   after an unclean shutdown.
+//! - A new log that replaces a lost one stays [`LOST`] until the replica is in sync, because other replicas have more records
+//!   until then. Apache Kafka allows such an empty replica to lead.
 //!
 //! Source: KIP-858; `ReplicationControlManager` of Apache Kafka.
 
@@ -23,8 +23,8 @@ use crate::metadata::directory::{INCOMPLETE, LOST};
 impl Controller {
     pub(super) fn assign_replicas(&mut self, request: &AssignReplicasToDirsRequest) -> Decision {
         let id = NodeId(request.broker_id);
-        if let Err(refusal) = self.check_epoch(id, request.broker_epoch) {
-            return (Vec::new(), ControllerReply::ReplicasAssigned(Err(refusal)));
+        if let Err(rejection) = self.check_epoch(id, request.broker_epoch) {
+            return (Vec::new(), ControllerReply::ReplicasAssigned(Err(rejection)));
         }
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.directories.len());
@@ -38,12 +38,12 @@ impl Controller {
             let after = self.image_after(&records);
             let is_lost =
                 |partition: &PartitionImage| matches!(partition.directory(id), Some(LOST | INCOMPLETE));
-            let is_hit = |partition: &PartitionImage| {
+            let is_affected = |partition: &PartitionImage| {
                 let is_offline = partition.directory(id).is_some_and(is_offline);
                 partition.isr.contains(&id) && is_offline && !is_lost(partition)
             };
             records.extend(self.view_of(&after).lose(id, is_lost));
-            records.extend(self.view_of(&after).turn_over(Turnover::Leaves(id), is_hit));
+            records.extend(self.view_of(&after).turn_over(Turnover::Leaves(id), is_affected));
         }
         (records, ControllerReply::ReplicasAssigned(Ok(results)))
     }
@@ -52,16 +52,16 @@ impl Controller {
         &self,
         id: NodeId,
         directory: Uuid,
-        wanted: &RequestTopicData,
+        requested: &RequestTopicData,
         records: &mut Vec<MetadataRecord>,
     ) -> OfTopicId<(), ErrorCode> {
-        let topic = TopicId(wanted.topic_id);
+        let topic = TopicId(requested.topic_id);
         let mut assign = |index| {
             let record = self.assign_replica(id, directory, (topic, index))?;
             records.extend(record);
             Ok(())
         };
-        let indexes = wanted.partitions.iter().map(|partition| PartitionIndex(partition.partition_index));
+        let indexes = requested.partitions.iter().map(|partition| PartitionIndex(partition.partition_index));
         (topic, indexes.map(|index| (index, assign(index))).collect())
     }
 

@@ -1,16 +1,16 @@
-//! Elections that are asked for, and those that the controller sees to by itself.
+//! Leader elections, either requested by ElectLeaders or run periodically by the controller.
 //!
-//! | when | what |
+//! | trigger | result |
 //! |---|---|
-//! | ElectLeaders, preferred | the first replica leads, if it is in the ISR |
-//! | ElectLeaders, unclean | a live broker leads what nobody leads, with losses if it must be, even of all records |
+//! | ElectLeaders, preferred | the first replica becomes leader if it is in the ISR |
+//! | ElectLeaders, unclean | a live broker becomes leader of a leaderless partition, even if some or all records are lost |
 //! | every `leader.imbalance.check.interval.seconds` | preferred elections, unless `auto.leader.rebalance.enable` is off |
-//! | every `unclean.leader.election.interval.ms` | unclean ones of topics that allow them |
+//! | every `unclean.leader.election.interval.ms` | unclean elections for topics that allow them |
 //!
-//! The controller makes at most [`ELECTIONS_AT_ONCE_MAX`] changes at a time and goes on at once.
+//! A periodic run makes at most [`ELECTIONS_AT_ONCE_MAX`] changes. If it reaches that limit, the next run starts immediately.
 //!
-//! Source: KIP-460; `ReplicationControlManager` of Apache Kafka, which looks at every partition without its preferred
-//! leader, whatever `leader.imbalance.per.broker.percentage` says.
+//! Source: KIP-460; `ReplicationControlManager` of Apache Kafka, which checks every partition that is not led by its preferred
+//! replica, regardless of `leader.imbalance.per.broker.percentage`.
 
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::metadata_records::{MetadataRecord, PartitionChangeRecord};
@@ -21,13 +21,13 @@ use super::view::NO_LEADER;
 use super::{Controller, ControllerReply, Decision, OfTopic, Refusal};
 use crate::metadata::{PartitionImage, TopicImage};
 
-/// Most leaders that the controller changes at a time by itself.
+/// The maximum number of leader changes in one periodic run.
 pub(super) const ELECTIONS_AT_ONCE_MAX: usize = 1000;
 
-/// When the controller looks after leaders by itself the next time.
+/// The times of the next periodic elections.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rounds {
-    /// `None` where leaders are left where they are.
+    /// `None` if automatic leader rebalancing is disabled.
     preferred: Option<Timestamp>,
     unclean: Timestamp,
 }
@@ -38,12 +38,12 @@ impl Rounds {
     }
 }
 
-/// What ElectLeaders asks for, by its number on the wire.
+/// The type of a requested or periodic election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wanted {
     Preferred,
     Unclean,
-    /// Also of a broker that lost its log.
+    /// Also allows a broker that has lost its log.
     UncleanAtAnyCost,
 }
 
@@ -58,37 +58,37 @@ impl Controller {
         election_type: i8,
         topics: Option<Vec<TopicPartitions>>,
     ) -> Decision {
-        let wanted = match election_type {
+        let kind = match election_type {
             0 => Wanted::Preferred,
             1 => Wanted::UncleanAtAnyCost,
             unknown => {
                 let message = format!("Unknown election type {unknown}");
-                let refusal = Refusal::new(ErrorCode::InvalidRequest, message);
-                return (Vec::new(), ControllerReply::Partitions(Err(refusal)));
+                let rejection = Refusal::new(ErrorCode::InvalidRequest, message);
+                return (Vec::new(), ControllerReply::Partitions(Err(rejection)));
             }
         };
         let mut records = Vec::new();
         let results = match topics {
-            None => self.elect_everywhere(wanted, &mut records),
+            None => self.elect_everywhere(kind, &mut records),
             Some(topics) => {
-                topics.iter().map(|topic| self.elect_named(wanted, topic, &mut records)).collect()
+                topics.iter().map(|topic| self.elect_named(kind, topic, &mut records)).collect()
             }
         };
         (records, ControllerReply::Partitions(Ok(results)))
     }
 
-    /// Partitions that need no election are not told of.
+    /// Runs an election for all partitions. The result omits partitions that need no election.
     fn elect_everywhere(
         &self,
-        wanted: Wanted,
+        requested: Wanted,
         records: &mut Vec<MetadataRecord>,
     ) -> Vec<OfTopic<(), Refusal>> {
         let mut results = Vec::new();
         for topic in self.image.topics() {
             let mut partitions = Vec::new();
             for (index, partition) in topic.partitions() {
-                match self.elect(wanted, topic, (index, partition)) {
-                    Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded => {}
+                match self.elect(requested, topic, (index, partition)) {
+                    Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded => {}
                     result => partitions.push((index, result.map(|record| records.push(record.into())))),
                 }
             }
@@ -99,7 +99,7 @@ impl Controller {
 
     fn elect_named(
         &self,
-        wanted: Wanted,
+        requested: Wanted,
         named: &TopicPartitions,
         records: &mut Vec<MetadataRecord>,
     ) -> OfTopic<(), Refusal> {
@@ -110,7 +110,7 @@ impl Controller {
             let partition = topic.partition(PartitionIndex(*index));
             let partition =
                 partition.ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
-            self.elect(wanted, topic, (PartitionIndex(*index), partition))
+            self.elect(requested, topic, (PartitionIndex(*index), partition))
                 .map(|record| records.push(record.into()))
         };
         (name.clone(), named.partitions.iter().map(|index| (PartitionIndex(*index), elect(index))).collect())
@@ -118,11 +118,11 @@ impl Controller {
 
     fn elect(
         &self,
-        wanted: Wanted,
+        requested: Wanted,
         topic: &TopicImage,
         (index, partition): (PartitionIndex, &PartitionImage),
     ) -> Result<PartitionChangeRecord, Refusal> {
-        let (is_needless, election, failed) = match wanted {
+        let (is_needless, election, failed) = match requested {
             Wanted::Preferred => (
                 partition.has_preferred_leader(),
                 Election::Preferred,
@@ -133,7 +133,7 @@ impl Controller {
             ),
             Wanted::Unclean | Wanted::UncleanAtAnyCost => (
                 partition.leader != NO_LEADER,
-                if wanted == Wanted::Unclean { Election::Unclean } else { Election::FromNothing },
+                if requested == Wanted::Unclean { Election::Unclean } else { Election::FromNothing },
                 Refusal::new(
                     ErrorCode::EligibleLeadersNotAvailable,
                     "Eligible topic partition leaders are not available.",
@@ -150,7 +150,7 @@ impl Controller {
         change.build().ok_or(failed)
     }
 
-    /// Preferred leaders lead again where they can.
+    /// Moves leadership back to the preferred replicas where possible.
     pub(super) fn balance(&mut self, now: Timestamp) -> Vec<MetadataRecord> {
         let due = self.rounds.preferred.is_some_and(|due| due <= now);
         let Some(interval) = self.settings.imbalance_interval_ms().filter(|_| due) else {
@@ -161,7 +161,7 @@ impl Controller {
         records
     }
 
-    /// Somebody leads again what nobody leads, where losses are allowed.
+    /// Runs unclean elections for leaderless partitions whose topics allow them.
     pub(super) fn elect_unclean(&mut self, now: Timestamp) -> Vec<MetadataRecord> {
         if self.rounds.unclean > now {
             return Vec::new();
@@ -176,18 +176,18 @@ impl Controller {
 
     fn elect_some(
         &self,
-        wanted: Wanted,
+        requested: Wanted,
         select: impl Fn(&TopicImage, &PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
         let all =
             self.image.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
         let selected = all.filter(|(topic, (_, partition))| select(topic, partition));
-        let elected = selected.filter_map(|(topic, partition)| self.elect(wanted, topic, partition).ok());
+        let elected = selected.filter_map(|(topic, partition)| self.elect(requested, topic, partition).ok());
         elected.take(ELECTIONS_AT_ONCE_MAX).map(MetadataRecord::from).collect()
     }
 }
 
-/// At once while there is more to do.
+/// Returns the time of the next run, which is `now` if this run reached its limit.
 fn next_round(now: Timestamp, interval_ms: i64, records: &[MetadataRecord]) -> Timestamp {
     if records.len() >= ELECTIONS_AT_ONCE_MAX { now } else { later(now, interval_ms) }
 }

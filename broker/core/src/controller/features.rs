@@ -1,11 +1,11 @@
-//! Feature levels: a level changes when this controller and every registered broker support it. One refusal refuses the
-//! whole request.
+//! UpdateFeatures. A feature level changes only if this controller and every registered broker support it. If one update is
+//! rejected, the whole request fails.
 //!
-//! Every other controller that has registered must support it too, and every voter must have registered.
-//! Features that are finalized but not built can be lowered to level 0.
-//! `metadata.version` has one supported level, so that no downgrade of it could lose metadata; and
-//! `kraft.version` is a control record of the quorum, not one of the controller: where the decision has a record of its
-//! level, the quorum writes its own there, which names the voters.
+//! All other registered controllers must also support the level, and every voter must have registered. Features that are
+//! finalized but not implemented can be lowered to level 0.
+//!
+//! `metadata.version` has only one supported level, so a downgrade cannot lose metadata. `kraft.version` is stored in a control
+//! record of the quorum: the quorum replaces the controller's feature level record with its own records, which list the voters.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, SUPPORTED};
 use crate::metadata::{ConfigResource, ResourceType};
 
-/// What a change of level may do, by its number on the wire.
+/// The upgrade type of a feature update. The values are the wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {
     Upgrade = 1,
@@ -39,7 +39,7 @@ impl UpgradeType {
 impl Controller {
     pub(super) fn update_features(&self, updates: &[FeatureUpdateKey], validate_only: bool) -> Decision {
         let mut records = Vec::new();
-        // Of two levels for one feature the last counts.
+        // If a feature appears twice, the last update is used.
         let last: BTreeMap<_, _> =
             updates.iter().enumerate().map(|(index, update)| (&update.feature, index)).collect();
         for (_, update) in
@@ -47,7 +47,7 @@ impl Controller {
         {
             match self.update_feature(update) {
                 Ok(record) => records.extend(record),
-                Err(refusal) => return (Vec::new(), ControllerReply::Done(Err(refusal))),
+                Err(rejection) => return (Vec::new(), ControllerReply::Done(Err(rejection))),
             }
         }
         records.splice(..0, self.restore_isrs(&records));
@@ -63,7 +63,8 @@ impl Controller {
         (records, ControllerReply::Done(Ok(())))
     }
 
-    /// Eligible leader replicas need one `min.insync.replicas` of all brokers, and none of single ones.
+    /// Returns the records that set a cluster-wide `min.insync.replicas` and remove per-broker values, as eligible leader
+    /// replicas require.
     fn min_isr_of_all(&self) -> Vec<MetadataRecord> {
         let key = MIN_INSYNC_REPLICAS.name;
         let mut records = Vec::new();
@@ -71,55 +72,56 @@ impl Controller {
         if self.image.config(&all).is_none_or(|values| !values.contains_key(key)) {
             records.push(min_isr_record("", Some(self.settings.min_insync_replicas())));
         }
-        let of_one = self.image.configs().filter(|(resource, values)| {
+        let per_broker = self.image.configs().filter(|(resource, values)| {
             resource.resource_type == ResourceType::Broker
                 && !resource.name.is_empty()
                 && values.contains_key(key)
         });
-        records.extend(of_one.map(|(resource, _)| min_isr_record(&resource.name, None)));
+        records.extend(per_broker.map(|(resource, _)| min_isr_record(&resource.name, None)));
         records
     }
 
     fn update_feature(&self, update: &FeatureUpdateKey) -> Result<Option<MetadataRecord>, Refusal> {
         let (name, level) = (&update.feature, update.max_version_level);
-        let refused = |reason: &str| {
+        let reject = |reason: &str| {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
             Refusal::new(ErrorCode::InvalidUpdateVersion, message)
         };
         let kind = UpgradeType::from_code(update.upgrade_type)
-            .ok_or_else(|| refused("The controller does not support the given upgrade type."))?;
+            .ok_or_else(|| reject("The controller does not support the given upgrade type."))?;
         if level < 0 {
-            return Err(refused("A feature version cannot be less than 0."));
+            return Err(reject("A feature version cannot be less than 0."));
         }
-        self.check_supported(name, level).map_err(|reason| refused(&reason))?;
+        self.check_supported(name, level).map_err(|reason| reject(&reason))?;
         let current = self.feature_level(name);
         if level < current && kind == UpgradeType::Upgrade {
-            return Err(refused(
+            return Err(reject(
                 "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                  unsafe downgrade.",
             ));
         }
         if level > current && kind != UpgradeType::Upgrade {
-            return Err(refused("Can't downgrade to a newer version."));
+            return Err(reject("Can't downgrade to a newer version."));
         }
         if **name == *KRAFT_VERSION {
-            return self.check_kraft_version(level).map(|is_news| is_news.then(|| level_record(name, level)));
+            return self.check_kraft_version(level).map(|is_changed| is_changed.then(|| level_record(name, level)));
         }
         if !KNOWN.iter().any(|(known, _)| **known == **name) {
-            return Err(refused(&format!("Feature {name} not found.")));
+            return Err(reject(&format!("Feature {name} not found.")));
         }
         Ok(Some(level_record(name, level)))
     }
 
-    /// Whether `level` is another than that of now, which is only ever raised, and by all voters.
+    /// Returns true if `level` is higher than the current `kraft.version`. Rejects a downgrade, and a level that not all voters
+    /// support.
     fn check_kraft_version(&self, level: i16) -> Result<bool, Refusal> {
-        let refused = |message: String| Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+        let reject = |message: String| Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
         if level < self.settings.kraft_version {
             let reason = "Can't downgrade the version of this feature.";
-            return refused(format!("Invalid update version {level} for feature {KRAFT_VERSION}. {reason}"));
+            return reject(format!("Invalid update version {level} for feature {KRAFT_VERSION}. {reason}"));
         }
         if level > self.settings.kraft_version_max {
-            return refused(format!(
+            return reject(format!(
                 "Invalid upgrade of {KRAFT_VERSION} to {level} because not all of the voters support it"
             ));
         }
@@ -164,15 +166,15 @@ fn level_record(name: &ByteString, level: i16) -> MetadataRecord {
     FeatureLevelRecord { name: name.clone(), feature_level: level }.into()
 }
 
-/// A feature that is not known is supported at level 0: that is to be without it.
-fn check_range(who: &str, range: Option<(i16, i16)>, level: i16) -> Result<(), String> {
+/// Checks that a node supports `level`. A node that does not know the feature supports only level 0, which means disabled.
+fn check_range(node: &str, range: Option<(i16, i16)>, level: i16) -> Result<(), String> {
     let (min, max) = range.unwrap_or((0, 0));
     if (min..=max).contains(&level) {
         return Ok(());
     }
     if max == 0 {
-        return Err(format!("{who} does not support this feature."));
+        return Err(format!("{node} does not support this feature."));
     }
     let versions = if min == max { min.to_string() } else { format!("{min}-{max}") };
-    Err(format!("{who} only supports versions {versions}"))
+    Err(format!("{node} only supports versions {versions}"))
 }

@@ -1,17 +1,17 @@
-//! Heartbeats of brokers, and what becomes of a broker by them.
+//! Broker heartbeats and the state transitions that they cause.
 //!
 //! | state | heartbeat | next |
 //! |---|---|---|
-//! | fenced | wants to shut down | may stop |
-//! | fenced | wants to be unfenced, has seen its registration | unfenced |
-//! | unfenced | wants to be fenced | fenced; may stop if it wants to shut down too |
-//! | unfenced | wants to shut down, leads partitions | controlled shutdown |
-//! | unfenced | wants to shut down, leads nothing | fenced, may stop |
-//! | controlled shutdown | leads nothing, and all others have seen who leads now | fenced, may stop |
-//! | any but fenced | silence for `broker.session.timeout.ms`, or its process was found gone | fenced |
+//! | fenced | requests shutdown | may stop |
+//! | fenced | requests unfencing, has replayed its registration | unfenced |
+//! | unfenced | requests fencing | fenced; may stop if it also requests shutdown |
+//! | unfenced | requests shutdown, leads partitions | controlled shutdown |
+//! | unfenced | requests shutdown, leads no partitions | fenced, may stop |
+//! | controlled shutdown | leads no partitions, and all other brokers have replayed the leader changes | fenced, may stop |
+//! | any but fenced | no heartbeat for `broker.session.timeout.ms`, or the process is known to have exited | fenced |
 //!
-//! A heartbeat also names directories that are offline, or that take no new replicas. An epoch that is not the one of
-//! the registration is STALE_BROKER_EPOCH.
+//! A heartbeat also lists offline and cordoned log directories. A broker epoch that differs from the registration fails with
+//! STALE_BROKER_EPOCH.
 //!
 //! Source: KIP-631, KIP-841, KIP-858, KIP-1066; `BrokerHeartbeatManager` and `ReplicationControlManager` of Apache Kafka.
 
@@ -21,7 +21,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 
 use super::{Controller, ControllerReply, Decision, Heartbeat, Refusal};
 
-/// How a broker stands with the cluster.
+/// The state of a broker as tracked by the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
     Fenced,
@@ -33,16 +33,16 @@ enum Standing {
 impl Controller {
     pub(super) fn heartbeat(&mut self, now: Timestamp, request: &BrokerHeartbeatRequest) -> Decision {
         let id = NodeId(request.broker_id);
-        if let Err(refusal) = self.check_epoch(id, request.broker_epoch) {
-            return (Vec::new(), ControllerReply::Heartbeat(Err(refusal)));
+        if let Err(rejection) = self.check_epoch(id, request.broker_epoch) {
+            return (Vec::new(), ControllerReply::Heartbeat(Err(rejection)));
         }
         let before = self.standing(id);
         let next = self.next_standing(before, request);
         let mut records = if before == next { Vec::new() } else { self.to_standing(id, next) };
         self.report_directories(request, &mut records);
-        let is_news = before != next || !self.sessions.has_spoken(id);
+        let is_changed = before != next || !self.sessions.has_spoken(id);
         self.sessions.heard(id, now, Offset(request.current_metadata_offset));
-        if is_news {
+        if is_changed {
             self.dismiss_returning(&mut records);
         }
         match next {
@@ -58,10 +58,10 @@ impl Controller {
         (records, ControllerReply::Heartbeat(Ok(heartbeat)))
     }
 
-    /// A process was found to have ended: its broker is fenced without waiting for the end of its session.
+    /// Fences a broker whose process is known to have exited, without waiting for its session to expire.
     pub(super) fn process_gone(&mut self, id: NodeId, epoch: i64) -> Decision {
-        if let Err(refusal) = self.check_epoch(id, epoch) {
-            return (Vec::new(), ControllerReply::Done(Err(refusal)));
+        if let Err(rejection) = self.check_epoch(id, epoch) {
+            return (Vec::new(), ControllerReply::Done(Err(rejection)));
         }
         self.sessions.end(id);
         let mut records = self.fence(id);
@@ -69,7 +69,8 @@ impl Controller {
         (records, ControllerReply::Done(Ok(())))
     }
 
-    /// Fences a broker whose session has ended in silence; one at a time, so that the next sees what came of it.
+    /// Fences one broker whose session has expired. Brokers are fenced one at a time, so that each decision sees the result of
+    /// the previous one.
     pub(super) fn fence_silent(&mut self, now: Timestamp) -> Vec<MetadataRecord> {
         let Some(id) = self.sessions.expired(now) else { return Vec::new() };
         self.sessions.end(id);
@@ -91,7 +92,7 @@ impl Controller {
         }
     }
 
-    fn next_standing(&self, standing: Standing, request: &BrokerHeartbeatRequest) -> Standing {
+    fn next_standing(&self, state: Standing, request: &BrokerHeartbeatRequest) -> Standing {
         let id = NodeId(request.broker_id);
         let leads = || {
             self.image
@@ -99,7 +100,7 @@ impl Controller {
                 .flat_map(|topic| topic.partitions())
                 .any(|(_, partition)| partition.leader == id)
         };
-        match standing {
+        match state {
             Standing::Fenced if request.want_shut_down => Standing::MayStop,
             Standing::Fenced if !request.want_fence && self.has_seen_itself(request) => Standing::Unfenced,
             Standing::Unfenced if request.want_fence && request.want_shut_down => Standing::MayStop,
@@ -109,7 +110,7 @@ impl Controller {
             Standing::ControlledShutdown if !leads() && self.others_have_seen_it_leave(id) => {
                 Standing::MayStop
             }
-            _ => standing,
+            _ => state,
         }
     }
 

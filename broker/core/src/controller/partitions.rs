@@ -1,4 +1,4 @@
-//! Partitions of new and of growing topics: manual assignments, placement, the first leader.
+//! Creates the partitions of new topics and of CreatePartitions: manual assignments, replica placement and the first leader.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ impl Controller {
         let mut results: Vec<(ByteString, Result<(), Refusal>)> = Vec::with_capacity(topics.len());
         let twice = repeated(topics.iter().map(|topic| &topic.name));
         let mut named = BTreeSet::new();
-        // What is named twice is refused once.
+        // A topic that appears twice gets a single error.
         for topic in topics.iter().filter(|topic| named.insert(&topic.name)) {
             let result = if twice.contains(&topic.name) {
                 Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
@@ -60,10 +60,10 @@ impl Controller {
         (records, ControllerReply::PartitionsCreated(results))
     }
 
-    fn grow(&mut self, wanted: &CreatePartitionsTopic) -> Result<Vec<MetadataRecord>, Refusal> {
-        let topic = self.image.topic(&wanted.name).ok_or(ErrorCode::UnknownTopicOrPartition)?.clone();
-        let additional = additional(&topic, wanted.count)?;
-        let replicas = match &wanted.assignments {
+    fn grow(&mut self, requested: &CreatePartitionsTopic) -> Result<Vec<MetadataRecord>, Refusal> {
+        let topic = self.image.topic(&requested.name).ok_or(ErrorCode::UnknownTopicOrPartition)?.clone();
+        let additional = additional(&topic, requested.count)?;
+        let replicas = match &requested.assignments {
             None => self.place(additional, usize::from(topic.replication_factor().unsigned_abs()))?,
             Some(assignments) => {
                 let lists = assignments.iter().map(|a| a.broker_ids.iter().copied().map(NodeId).collect());
@@ -101,23 +101,23 @@ fn excessive() -> Refusal {
     Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.")
 }
 
-/// How many partitions `wanted` in all adds to `topic`. Partitions never go away.
-fn additional(topic: &TopicImage, wanted: i32) -> Result<usize, Refusal> {
+/// Returns the number of partitions to add so that `topic` has the requested total. The partition count can only increase.
+fn additional(topic: &TopicImage, requested: i32) -> Result<usize, Refusal> {
     let current = topic.partition_count();
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidPartitions, message));
-    if wanted == current {
+    if requested == current {
         return invalid(format!("Topic already has {current} partition(s)."));
     }
-    if wanted < current {
+    if requested < current {
         return invalid(format!(
-            "The topic {} currently has {current} partition(s); {wanted} would not be an increase.",
+            "The topic {} currently has {current} partition(s); {requested} would not be an increase.",
             topic.name
         ));
     }
-    Ok((wanted - current).unsigned_abs() as usize)
+    Ok((requested - current).unsigned_abs() as usize)
 }
 
-/// Checks the replicas that a request gives to one partition.
+/// Validates a manual replica assignment for one partition.
 pub(super) fn check_manual(
     image: &MetadataImage,
     replicas: &[NodeId],
@@ -155,7 +155,7 @@ pub(super) fn check_manual(
     }
 }
 
-/// The record of a new partition: replicas that are alive are in sync, the first of them leads.
+/// Returns the record of a new partition. The active replicas form the ISR, and the first of them is the leader.
 pub(super) fn new_partition(
     image: &MetadataImage,
     topic: TopicId,

@@ -1,4 +1,4 @@
-//! Producer ids, given to brokers in blocks and never twice.
+//! Allocates blocks of producer ids to brokers. An id is never allocated twice.
 
 use milena_protocol::messages::metadata_records::ProducerIdsRecord;
 use milena_protocol::{ErrorCode, NodeId, ProducerId};
@@ -7,8 +7,8 @@ use super::{Controller, ControllerReply, Decision, PRODUCER_ID_BLOCK};
 
 impl Controller {
     pub(super) fn allocate_producer_ids(&mut self, broker: NodeId, epoch: i64) -> Decision {
-        if let Err(refusal) = self.check_epoch(broker, epoch) {
-            return (Vec::new(), ControllerReply::ProducerIds(Err(refusal)));
+        if let Err(rejection) = self.check_epoch(broker, epoch) {
+            return (Vec::new(), ControllerReply::ProducerIds(Err(rejection)));
         }
         let first = self.image.next_producer_id();
         let Some(next_producer_id) = first.checked_add(PRODUCER_ID_BLOCK) else {

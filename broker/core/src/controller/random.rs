@@ -1,4 +1,4 @@
-//! A small deterministic source of random numbers, seeded by the shell. Not for secrets.
+//! A small deterministic random number generator, seeded by the caller. It is not suitable for secrets.
 
 use milena_protocol::{TopicId, Uuid};
 
@@ -18,7 +18,7 @@ impl Random {
         split_mix(&mut self.low)
     }
 
-    /// A random id. Kafka reserves small ones and shuns those whose text starts with a dash.
+    /// Returns a random topic id. Kafka reserves small ids and avoids ids whose text starts with a dash.
     pub(super) fn topic_id(&mut self) -> TopicId {
         loop {
             let bits = u128::from(split_mix(&mut self.high)) << 64 | u128::from(split_mix(&mut self.low));

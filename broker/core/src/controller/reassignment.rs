@@ -1,16 +1,16 @@
-//! Reassignments: replicas of a partition move to other brokers.
+//! Partition reassignments, which move replicas to other brokers.
 //!
 //! | step | record |
 //! |---|---|
-//! | a reassignment begins | the new replicas join those that stay and those that go; `adding` and `removing` say which |
-//! | every new replica is in the ISR | the replicas that go are gone, and the two lists are empty (`change`) |
-//! | it is cancelled | the replicas are those from before; who was only added leaves the ISR |
+//! | a reassignment starts | the replica list has both old and new replicas; `adding` and `removing` list the differences |
+//! | all new replicas are in the ISR | the `removing` replicas are dropped, and both lists are cleared (see `change`) |
+//! | it is cancelled | the original replicas are restored; the `adding` replicas leave the ISR |
 //!
-//! What needs no new replica, such as another order, ends with its first record. Where the ISR holds none of the former
-//! replicas a cancellation would lose records: it needs `unclean.leader.election.enable`.
+//! A reassignment that adds no replicas, such as a reordering, completes with its first record. If the ISR has none of the
+//! original replicas, a cancellation would lose records, so it requires `unclean.leader.election.enable`.
 //!
-//! A reassignment may replace one that goes on. Unlike Apache Kafka's, it leaves nothing of the former: who was on its way
-//! out and is a target now stays.
+//! A reassignment may replace one that is in progress. Unlike in Apache Kafka, the old one is replaced completely: a replica that
+//! was being removed stays if the new target includes it.
 //!
 //! Source: KIP-455, KIP-860; `ReplicationControlManager` and `PartitionReassignmentRevert` of Apache Kafka.
 
@@ -32,12 +32,12 @@ impl Controller {
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for wanted in &topic.partitions {
+            for requested in &topic.partitions {
                 let may_resize = request.allow_replication_factor_change;
-                let change = self.reassign_partition(&topic.name, wanted, may_resize);
+                let change = self.reassign_partition(&topic.name, requested, may_resize);
                 let change = change.and_then(|change| bounded(change, records.len()));
                 let result = change.map(|change| records.extend(change.map(Into::into)));
-                partitions.push((PartitionIndex(wanted.partition_index), result));
+                partitions.push((PartitionIndex(requested.partition_index), result));
             }
             results.push((topic.name.clone(), partitions));
         }
@@ -47,17 +47,17 @@ impl Controller {
     fn reassign_partition(
         &self,
         name: &ByteString,
-        wanted: &ReassignablePartition,
+        requested: &ReassignablePartition,
         may_resize: bool,
     ) -> Result<Option<PartitionChangeRecord>, Refusal> {
         let unknown = |message: String| Refusal::new(ErrorCode::UnknownTopicOrPartition, message);
         let topic = self.image.topic(name);
         let topic = topic.ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
-        let index = PartitionIndex(wanted.partition_index);
+        let index = PartitionIndex(requested.partition_index);
         let partition = topic.partition(index);
         let partition =
             partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-        match &wanted.replicas {
+        match &requested.replicas {
             None => self.cancel(topic, (index, partition)),
             Some(replicas) => {
                 let target: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
@@ -79,7 +79,7 @@ impl Controller {
         let view = self.view();
         let mut change = Change::new(view, (topic.id, index), partition, view.rules(topic));
         change.removing = sorted(partition.replicas.iter().copied().filter(|node| !target.contains(node)));
-        // Of those that an earlier reassignment was adding, some may still have to come.
+        // Replicas that an earlier reassignment was adding may not have caught up yet.
         let is_new =
             |node: &NodeId| !partition.replicas.contains(node) || partition.adding_replicas.contains(node);
         change.adding = sorted(target.iter().copied().filter(is_new));
@@ -98,9 +98,9 @@ impl Controller {
         }
         let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
         let view = self.view();
-        let rules = view.rules(topic);
-        let mut change = Change::new(view, (topic.id, index), partition, rules);
-        change.election = rules.election();
+        let policy = view.rules(topic);
+        let mut change = Change::new(view, (topic.id, index), partition, policy);
+        change.election = policy.election();
         change.replicas.retain(|node| !partition.adding_replicas.contains(node));
         change.isr.retain(|node| !partition.adding_replicas.contains(node));
         change.adding.clear();
@@ -109,7 +109,7 @@ impl Controller {
             let first = change.replicas.first().copied().ok_or_else(|| {
                 invalid("Invalid replica assignment: addingReplicas contains all replicas.".to_owned())
             })?;
-            if !rules.unclean {
+            if !policy.unclean {
                 return Err(invalid(format!(
                     "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
                      election.",
@@ -130,11 +130,11 @@ fn sorted(nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
 
 fn check_size(partition: &PartitionImage, target: &[NodeId]) -> Result<(), Refusal> {
     let stays = |node: &&NodeId| !partition.removing_replicas.contains(node);
-    let (current, wanted) = (partition.replicas.iter().filter(stays).count(), target.len());
-    if current == wanted {
+    let (current, requested) = (partition.replicas.iter().filter(stays).count(), target.len());
+    if current == requested {
         return Ok(());
     }
-    let message = format!("The replication factor is changed from {current} to {wanted}");
+    let message = format!("The replication factor is changed from {current} to {requested}");
     Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
 }
 

@@ -1,15 +1,18 @@
-//! Registrations: brokers and controllers that join, brokers that leave for good.
+//! Registers brokers and controllers, and unregisters brokers.
 //!
-//! - A broker comes under a new incarnation id and gets an epoch, the offset of its record. It starts fenced.
-//! - The same incarnation again amends its registration and keeps its epoch.
-//! - While another incarnation has a session it is DUPLICATE_BROKER_REGISTRATION, unless the other one has certainly ended:
-//!   the newcomer holds a directory of it, which one process locks, or is this controller's own process. The id of a directory
-//!   may follow from that of the node, so only one that also knows the epoch that is noted there holds it.
-//! - A new incarnation is in sync with nothing, unless no other replica in sync is known to live (`returning`). If the former one did not end in order (its successor does not know its
-//!   epoch), the broker is eligible to lead nothing either (KIP-966).
-//! - A replica whose directory does not come back with the broker has lost its log: the broker is not eligible to lead that
-//!   partition. Apache Kafka overlooks this when the former incarnation ended in order.
-//! - Every level of a feature that is finalized and served must be supported, UNSUPPORTED_VERSION otherwise.
+//! - A broker registers with a new incarnation id. Its broker epoch is the offset of its record. It starts fenced.
+//! - Registering the same incarnation again updates the registration and keeps the epoch.
+//! - While another incarnation has a session, registration fails with DUPLICATE_BROKER_REGISTRATION, unless the other incarnation
+//!   has certainly exited. That is the case if the new one holds one of its directories (only one process can lock a directory),
+//!   or runs in this controller's process. A directory id may be derived from the node id, so the new incarnation must also
+//!   report the broker epoch that is stored in the directory.
+//! - A new incarnation leaves all ISRs, except those in which no other in-sync replica is known to be alive (`returning`). If the
+//!   previous incarnation did not shut down cleanly (the new one cannot report its epoch), the broker also leaves the eligible
+//!   leader replicas (KIP-966).
+//! - If a replica's directory is missing from the new registration, its log is lost, and the broker is not eligible to lead that
+//!   partition. Apache Kafka misses this case after a clean shutdown.
+//! - The broker must support the finalized level of every feature that Milena implements. Otherwise registration fails with
+//!   UNSUPPORTED_VERSION.
 //!
 //! Source: KIP-631, KIP-858, KIP-919, KIP-966; `ClusterControlManager` of Apache Kafka.
 
@@ -30,14 +33,14 @@ impl Controller {
         &mut self,
         now: Timestamp,
         request: &BrokerRegistrationRequest,
-        tells_previous_epoch: bool,
+        has_previous_epoch: bool,
     ) -> Decision {
         let id = NodeId(request.broker_id);
         let before = self.image.broker(id);
-        let knows_epoch = tells_previous_epoch
+        let knows_epoch = has_previous_epoch
             && before.is_some_and(|before| before.epoch == request.previous_broker_epoch);
-        if let Err(refusal) = self.check_registration(now, request, knows_epoch) {
-            return (Vec::new(), ControllerReply::Registration(Err(refusal)));
+        if let Err(rejection) = self.check_registration(now, request, knows_epoch) {
+            return (Vec::new(), ControllerReply::Registration(Err(rejection)));
         }
         let amended = before.filter(|before| before.incarnation_id == request.incarnation_id);
         let mut record = record_of(request);
@@ -60,8 +63,8 @@ impl Controller {
     pub(super) fn unregister(&mut self, id: NodeId) -> Decision {
         let Some(broker) = self.image.broker(id) else {
             let message = format!("Broker ID {id} is not currently registered");
-            let refusal = Refusal::new(ErrorCode::BrokerIdNotRegistered, message);
-            return (Vec::new(), ControllerReply::Done(Err(refusal)));
+            let rejection = Refusal::new(ErrorCode::BrokerIdNotRegistered, message);
+            return (Vec::new(), ControllerReply::Done(Err(rejection)));
         };
         (self.view().unregister(id, broker.epoch), ControllerReply::Done(Ok(())))
     }
@@ -134,8 +137,8 @@ impl Controller {
         }
     }
 
-    /// Every finalized level must be within what the broker supports. Levels that are kept without being served bind
-    /// nobody.
+    /// Checks that the broker supports every finalized feature level. Levels that Milena stores but does not implement are not
+    /// checked.
     fn check_features(&self, request: &BrokerRegistrationRequest) -> Result<(), Refusal> {
         let kraft_version = (ByteString::from_static(KRAFT_VERSION), self.settings.kraft_version);
         let levels = self.image.features().iter().map(|(name, level)| (name.clone(), *level));

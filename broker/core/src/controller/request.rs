@@ -1,4 +1,4 @@
-//! What is asked of the controller, and what it answers.
+//! The requests and replies of the controller.
 
 use std::collections::BTreeSet;
 
@@ -26,22 +26,22 @@ use super::acls::RuleFilter;
 use crate::machine::{Question, questions};
 use crate::metadata::{PartitionImage, QuotaEntity};
 
-/// Why something was refused; the message is for people.
+/// An error code with an optional human-readable message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// Kafka's error code.
     pub code: ErrorCode,
-    /// More than the code says.
+    /// Details in addition to the code.
     pub message: Option<String>,
 }
 
 impl Refusal {
-    /// A refusal with a message of its own.
+    /// Creates a rejection with a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
 
-    /// The message, or else the name of the code: no refusal goes without words.
+    /// Returns the message, or the name of the error code if there is no message.
     pub fn text(self) -> ByteString {
         self.message.unwrap_or_else(|| self.code.to_string()).into()
     }
@@ -53,7 +53,7 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// How a request names a topic.
+/// A topic name or id in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TopicReference {
     /// By name.
@@ -62,7 +62,7 @@ pub enum TopicReference {
     Id(TopicId),
 }
 
-/// Declares what the controller is asked: a type for each request, and its answer.
+/// Declares a struct for each controller request, together with its response type.
 macro_rules! requests {
     ($($(#[$doc:meta])* $name:ident { $($(#[$of_field:meta])* $field:ident: $type:ty),* } -> $reply:ident($answer:ty);)*) => {
         $($(#[$doc])*
@@ -79,66 +79,66 @@ macro_rules! requests {
 }
 
 requests! {
-    /// Make topics.
+    /// Creates topics.
     CreateTopics { topics: Vec<CreatableTopic>, validate_only: bool }
         -> TopicsCreated(Vec<(ByteString, Result<CreatedTopic, Refusal>)>);
-    /// Delete topics.
+    /// Deletes topics.
     DeleteTopics { topics: Vec<TopicReference> } -> TopicsDeleted(Vec<DeletedTopic>);
-    /// Give topics more partitions.
+    /// Adds partitions to topics.
     CreatePartitions { topics: Vec<CreatePartitionsTopic>, validate_only: bool }
         -> PartitionsCreated(Vec<(ByteString, Result<(), Refusal>)>);
-    /// Change single values.
+    /// Changes individual configuration values.
     IncrementalAlterConfigs { resources: Vec<AlterConfigsResource>, validate_only: bool }
         -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Refusal>)>);
-    /// Replace all values.
+    /// Replaces all configuration values of a resource.
     AlterConfigs { resources: Vec<alter_configs::AlterConfigsResource>, validate_only: bool }
         -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Refusal>)>);
-    /// Finalize other levels.
+    /// Changes finalized feature levels.
     UpdateFeatures { updates: Vec<FeatureUpdateKey>, validate_only: bool } -> Done(Result<(), Refusal>);
-    /// Give a broker ids for producers.
+    /// Allocates a block of producer ids to a broker.
     AllocateProducerIds { broker: NodeId, broker_epoch: i64 } -> ProducerIds(Result<ProducerId, Refusal>);
-    /// Take a broker in.
+    /// Registers a broker.
     BrokerRegistration {
         request: BrokerRegistrationRequest,
-        /// Whether the request says how the former incarnation ended: version 3 on.
+        /// Whether the request has the epoch of the previous incarnation (version 3 and later).
         tells_previous_epoch: bool
     } -> Registration(Result<i64, Refusal>);
-    /// Forget a broker.
+    /// Unregisters a broker.
     UnregisterBroker { broker: NodeId } -> Done(Result<(), Refusal>);
-    /// Somebody found that the process of this registration has ended.
+    /// Reports that the process of this broker registration has exited.
     ProcessGone { broker: NodeId, broker_epoch: i64 } -> Done(Result<(), Refusal>);
-    /// Choose leaders anew.
+    /// Runs leader elections.
     ElectLeaders {
         election_type: i8,
-        /// `None` for every partition there is.
+        /// `None` selects all partitions.
         topics: Option<Vec<TopicPartitions>>
     } -> Partitions(Result<Vec<OfTopic<(), Refusal>>, Refusal>);
-    /// Set and remove passwords of users.
+    /// Sets and removes SCRAM credentials.
     AlterUserScramCredentials { removals: Vec<CredentialRemoval>, credentials: Vec<UserScramCredentialRecord> }
         -> CredentialsAltered(Vec<(ByteString, Result<(), Refusal>)>);
-    /// Make rules of access control.
+    /// Creates ACLs.
     CreateRules { rules: Vec<AclCreation> } -> RulesCreated(Vec<Result<(), Refusal>>);
-    /// Make a delegation token. Principals are texts such as `User:alice`.
+    /// Creates a delegation token. Principals are strings such as `User:alice`.
     CreateToken {
         owner: ByteString,
         requester: ByteString,
         renewers: Vec<ByteString>,
-        /// Renewals included; as long as the configuration allows where it is not positive.
+        /// The maximum lifetime, including renewals. If it is not positive, the configured maximum is used.
         lifetime_ms: i64
     } -> TokenCreated(Result<DelegationTokenRecord, Refusal>);
-    /// Let one live longer.
+    /// Extends the expiry time of a delegation token.
     RenewToken { token_id: ByteString, requester: ByteString, period_ms: i64 }
         -> TokenChanged(Result<i64, Refusal>);
-    /// Let one end earlier.
+    /// Makes a delegation token expire earlier.
     ExpireToken { token_id: ByteString, requester: ByteString, period_ms: i64 }
         -> TokenChanged(Result<i64, Refusal>);
-    /// Remove those that match.
+    /// Deletes the ACLs that match the filters.
     DeleteRules { filters: Vec<RuleFilter> }
         -> RulesDeleted(Vec<Result<Vec<AccessControlEntryRecord>, Refusal>>);
-    /// Set and remove quotas of clients.
+    /// Sets and removes client quotas.
     AlterClientQuotas {
         entries: Vec<RequestEntryData>,
-        /// Those names of hosts in it that have an address.
+        /// The host names in `entries` that could be resolved.
         hosts: BTreeSet<ByteString>,
         validate_only: bool
     } -> QuotasAltered(Vec<(QuotaEntity, Result<(), Refusal>)>);
@@ -162,28 +162,28 @@ questions! {
         Result<Vec<OfDirectory>, Refusal>;
 }
 
-/// A request that a client pays for.
+/// A request that counts against a client's controller mutation quota.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ForClient<Q> {
-    /// Who pays.
+    /// The client to charge.
     pub client: Client,
-    /// What is asked.
+    /// The wrapped request.
     pub question: Q,
 }
 
-/// A client as quotas know it.
+/// The identity of a client for quotas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
-    /// The name of its principal.
+    /// The name of the client's principal.
     pub user: ByteString,
-    /// What it calls itself.
+    /// The client id from the request header.
     pub client_id: ByteString,
-    /// Whether it is refused above its quota, and not only told to wait.
+    /// If true, requests above the quota are rejected. Otherwise they only get a throttle time.
     pub is_strict: bool,
 }
 
 impl<Q: Question<Controller>> Question<Controller> for ForClient<Q> {
-    /// With the milliseconds that the client has to wait.
+    /// The response and the throttle time in milliseconds.
     type Answer = (Q::Answer, i32);
 
     fn into_request(self) -> ControllerRequest {
@@ -196,7 +196,7 @@ impl<Q: Question<Controller>> Question<Controller> for ForClient<Q> {
     }
 }
 
-/// What is asked of the controller.
+/// A request to the controller.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "named as Kafka's requests")]
 pub enum ControllerRequest {
@@ -212,7 +212,7 @@ pub enum ControllerRequest {
     BrokerHeartbeat(BrokerHeartbeatRequest),
     UnregisterBroker(UnregisterBroker),
     ProcessGone(ProcessGone),
-    /// With the ISR in `new_isr_with_epochs`, whatever the version.
+    /// The ISR is always in `new_isr_with_epochs`, regardless of the request version.
     AlterPartition(AlterPartitionRequest),
     AlterPartitionReassignments(AlterPartitionReassignmentsRequest),
     ElectLeaders(ElectLeaders),
@@ -227,57 +227,57 @@ pub enum ControllerRequest {
     ExpireToken(ExpireToken),
 }
 
-/// A password that goes.
+/// A SCRAM credential to remove.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CredentialRemoval {
     /// The user.
     pub user: ByteString,
-    /// Kafka's number of the mechanism.
+    /// Kafka's code for the SCRAM mechanism.
     pub mechanism: i8,
 }
 
-/// A topic that was created, or would be.
+/// A topic that was created, or that would be created without `validate_only`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its new id.
+    /// The id of the new topic.
     pub id: TopicId,
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Its replication factor.
+    /// The replication factor.
     pub replication_factor: i16,
 }
 
-/// A topic that was deleted, or not.
+/// The result of deleting one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedTopic {
-    /// As the request named it.
+    /// The name or id from the request.
     pub reference: TopicReference,
-    /// The other half of its identity, where it exists.
+    /// The topic's name and id, if the topic exists.
     pub found: Option<(ByteString, TopicId)>,
-    /// Whether it is gone.
+    /// Whether the topic was deleted.
     pub result: Result<(), Refusal>,
 }
 
-/// What a broker learns from its heartbeat.
+/// The controller's response to a broker heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// It has seen its own registration.
+    /// The broker has replayed its own registration.
     pub is_caught_up: bool,
-    /// It must not lead, and clients are not told of it.
+    /// The broker must not lead partitions and is not advertised to clients.
     pub is_fenced: bool,
-    /// It leads nothing any more and may stop.
+    /// The broker no longer leads any partitions and may shut down.
     pub should_shut_down: bool,
 }
 
-/// Results by partition of one topic.
+/// A topic name with a result per partition.
 pub type OfTopic<T, E> = (ByteString, Vec<(PartitionIndex, Result<T, E>)>);
-/// Results by partition of one topic.
+/// A topic id with a result per partition.
 pub type OfTopicId<T, E> = (TopicId, Vec<(PartitionIndex, Result<T, E>)>);
 
-/// Results by topic and partition of one directory.
+/// A directory id with a result per topic and partition.
 pub type OfDirectory = (Uuid, Vec<OfTopicId<(), ErrorCode>>);
 
-/// The answer to a [`ControllerRequest`], in the order of the request.
+/// The reply to a [`ControllerRequest`]. Results have the same order as in the request.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "named as the requests")]
 pub enum ControllerReply {
@@ -295,20 +295,20 @@ pub enum ControllerReply {
     PartitionsAltered(Result<Vec<OfTopicId<PartitionImage, ErrorCode>>, Refusal>),
     /// The outcome for each partition of AlterPartitionReassignments and ElectLeaders.
     Partitions(Result<Vec<OfTopic<(), Refusal>>, Refusal>),
-    /// By directory.
+    /// The results per directory.
     ReplicasAssigned(Result<Vec<OfDirectory>, Refusal>),
-    /// By user.
+    /// The result per user.
     CredentialsAltered(Vec<(ByteString, Result<(), Refusal>)>),
     RulesCreated(Vec<Result<(), Refusal>>),
-    /// What each filter removed.
+    /// The ACLs that each filter deleted.
     RulesDeleted(Vec<Result<Vec<AccessControlEntryRecord>, Refusal>>),
     QuotasAltered(Vec<(QuotaEntity, Result<(), Refusal>)>),
-    /// With the milliseconds that the client has to wait.
+    /// The inner reply and the throttle time in milliseconds.
     ForClient(Box<ControllerReply>, i32),
     TokenCreated(Result<DelegationTokenRecord, Refusal>),
-    /// When it expires now.
+    /// The new expiry time of the token.
     TokenChanged(Result<i64, Refusal>),
     Done(Result<(), Refusal>),
-    /// There is no controller to answer.
+    /// No controller is available to handle the request.
     Refused(Refusal),
 }

@@ -1,15 +1,15 @@
-//! Sessions: which brokers have been heard of lately, and how far each has come.
+//! Broker sessions: the last heartbeat and the metadata offset of each broker.
 //!
-//! Soft state of the active controller: nothing of it is in the log. A new controller gives every unfenced broker a
-//! fresh session, because it does not know when the others were last heard of.
+//! This state exists only in the active controller's memory. A new controller starts a new session for every unfenced broker,
+//! because it does not know the time of their last heartbeats.
 //!
 //! | event | session |
 //! |---|---|
-//! | activation | begins for every unfenced broker |
-//! | heartbeat | begins or goes on |
-//! | silence for `broker.session.timeout.ms` | ends, the broker is fenced |
-//! | the process was found gone, or stops in order | ends |
-//! | a new incarnation registers | ends with its epoch |
+//! | activation | starts for every unfenced broker |
+//! | heartbeat | starts or is extended |
+//! | no heartbeat for `broker.session.timeout.ms` | expires, and the broker is fenced |
+//! | the process is known to have exited, or shuts down cleanly | ends |
+//! | a new incarnation registers | the session of the old broker epoch ends |
 //!
 //! Source: `BrokerHeartbeatManager` and `BrokerHeartbeatTracker` of Apache Kafka.
 
@@ -20,46 +20,47 @@ use milena_protocol::{NodeId, Offset, Timestamp};
 
 use crate::metadata::MetadataImage;
 
-/// What is known of each registered broker.
+/// The session state of all registered brokers.
 #[derive(Debug, Clone)]
 pub(super) struct Sessions {
     timeout_ms: i64,
     brokers: BTreeMap<NodeId, Session>,
 }
 
-/// What is known of one registration.
+/// The session state of one broker registration.
 #[derive(Debug, Clone)]
 struct Session {
     epoch: i64,
-    /// Where its newest registration stands in the log, or before.
+    /// The offset of the broker's latest registration record, or a lower bound for it.
     registered_at: Offset,
-    /// `None` while there is no session.
+    /// The time of the last heartbeat, or of the session start. `None` while there is no session.
     heard: Option<Timestamp>,
-    /// This controller has had a heartbeat of it.
+    /// Whether this controller has received a heartbeat from the broker.
     has_spoken: bool,
-    /// The last offset of the metadata that it has seen, as it says.
+    /// The last metadata offset that the broker reported.
     seen: Offset,
-    /// In controlled shutdown: where the last change stands that moved a leadership away when it began.
+    /// During controlled shutdown, the offset of the last record that moved leadership away from the broker when the shutdown
+    /// began.
     leaves_at: Option<Offset>,
 }
 
 impl Session {
-    fn new(epoch: i64, registered_at: Offset, heard: Option<Timestamp>) -> Self {
-        Self { epoch, registered_at, heard, has_spoken: false, seen: Offset::NONE, leaves_at: None }
+    fn new(epoch: i64, registered_at: Offset, last_contact: Option<Timestamp>) -> Self {
+        Self { epoch, registered_at, heard: last_contact, has_spoken: false, seen: Offset::NONE, leaves_at: None }
     }
 }
 
 impl Sessions {
-    /// Fresh sessions for every broker that is not fenced.
+    /// Starts a session for every unfenced broker.
     pub(super) fn new(timeout_ms: i64, image: &MetadataImage, now: Timestamp) -> Self {
         let session = |broker: &crate::metadata::BrokerImage| {
-            let heard = (!broker.fenced).then_some(now);
-            (broker.id, Session::new(broker.epoch, Offset(broker.epoch), heard))
+            let last_contact = (!broker.fenced).then_some(now);
+            (broker.id, Session::new(broker.epoch, Offset(broker.epoch), last_contact))
         };
         Self { timeout_ms, brokers: image.brokers().map(session).collect() }
     }
 
-    /// Follows the registrations in the log.
+    /// Updates the sessions from a metadata record.
     pub(super) fn replay(&mut self, offset: Offset, record: &MetadataRecord) {
         match record {
             MetadataRecord::RegisterBrokerRecord(record) => {
@@ -84,43 +85,44 @@ impl Sessions {
     /// Whether this registration of a broker has a session.
     pub(super) fn is_live(&self, id: NodeId, epoch: i64, now: Timestamp) -> bool {
         let session = self.brokers.get(&id).filter(|session| session.epoch == epoch);
-        session.and_then(|session| session.heard).is_some_and(|heard| now < self.expiry(heard))
+        session.and_then(|session| session.heard).is_some_and(|last_contact| now < self.expiry(last_contact))
     }
 
-    /// Whether a broker is known to live: a session alone may be that of a process that ended before this controller began.
+    /// Returns true if the broker has a session and has sent a heartbeat to this controller. A session alone is not enough,
+    /// because the process may have exited before this controller became active.
     pub(super) fn has_spoken(&self, id: NodeId) -> bool {
         self.brokers.get(&id).is_some_and(|session| session.has_spoken && session.heard.is_some())
     }
 
-    /// A heartbeat of a registration that is the current one.
-    pub(super) fn heard(&mut self, id: NodeId, now: Timestamp, seen: Offset) {
+    /// Records a heartbeat from the broker's current registration.
+    pub(super) fn heard(&mut self, id: NodeId, now: Timestamp, metadata_offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.heard = Some(now);
             session.has_spoken = true;
-            session.seen = seen;
+            session.seen = metadata_offset;
         }
     }
 
-    /// Nothing more is expected of this broker.
+    /// Ends the broker's session.
     pub(super) fn end(&mut self, id: NodeId) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.heard = None;
         }
     }
 
-    /// Where the newest registration of a broker stands in the log, or before.
+    /// Returns the offset of the broker's latest registration record, or a lower bound for it.
     pub(super) fn registered_at(&self, id: NodeId) -> Offset {
         self.brokers.get(&id).map_or(Offset(i64::MAX), |session| session.registered_at)
     }
 
-    /// The broker is in controlled shutdown since the change at `end`, if it is not since an earlier one.
+    /// Records that the broker's controlled shutdown began at offset `end`, unless it is already in progress.
     pub(super) fn leave(&mut self, id: NodeId, end: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.leaves_at.get_or_insert(end);
         }
     }
 
-    /// The end of what a broker in controlled shutdown waits for others to see.
+    /// Returns the offset that all other active brokers must reach before this broker may shut down.
     pub(super) fn leaves_at(&self, id: NodeId) -> Option<Offset> {
         self.brokers.get(&id).and_then(|session| session.leaves_at)
     }
@@ -131,7 +133,7 @@ impl Sessions {
         }
     }
 
-    /// What every active broker has seen; everything where there is none.
+    /// Returns the lowest metadata offset of all active brokers, or `i64::MAX` if no broker is active.
     pub(super) fn seen_by_active(&self, image: &MetadataImage) -> Offset {
         let active = self.brokers.iter().filter(|(id, session)| {
             session.leaves_at.is_none() && image.broker(**id).is_some_and(|broker| !broker.fenced)
@@ -139,25 +141,26 @@ impl Sessions {
         active.map(|(_, session)| session.seen).min().unwrap_or(Offset(i64::MAX))
     }
 
-    /// When the next session ends in silence.
+    /// Returns the time at which the next session expires.
     pub(super) fn next_expiry(&self) -> Option<Timestamp> {
-        self.brokers.values().filter_map(|session| session.heard).min().map(|heard| self.expiry(heard))
+        self.brokers.values().filter_map(|session| session.heard).min().map(|last_contact| self.expiry(last_contact))
     }
 
-    /// A broker whose session has ended in silence.
+    /// Returns a broker whose session has expired.
     pub(super) fn expired(&self, now: Timestamp) -> Option<NodeId> {
-        let is_over = |session: &Session| session.heard.is_some_and(|heard| now >= self.expiry(heard));
+        let is_over = |session: &Session| session.heard.is_some_and(|last_contact| now >= self.expiry(last_contact));
         self.brokers.iter().find(|(_, session)| is_over(session)).map(|(id, _)| *id)
     }
 
-    /// Time in which the controller itself did not run says nothing about brokers.
+    /// Restarts the timeout of all sessions. Used after the controller itself was paused, because it could not receive heartbeats
+    /// during that time.
     pub(super) fn renew(&mut self, now: Timestamp) {
         for session in self.brokers.values_mut() {
             session.heard = session.heard.map(|_| now);
         }
     }
 
-    fn expiry(&self, heard: Timestamp) -> Timestamp {
-        Timestamp(heard.0.saturating_add(self.timeout_ms).saturating_add(1))
+    fn expiry(&self, last_contact: Timestamp) -> Timestamp {
+        Timestamp(last_contact.0.saturating_add(self.timeout_ms).saturating_add(1))
     }
 }

@@ -1,4 +1,4 @@
-//! What the controller is configured with.
+//! The controller's configuration.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::TopicNames;
 use crate::config::Properties;
 use crate::config::broker::{log, quorum, security, server};
 
-/// What the controller is configured with, and what it is told of its quorum.
+/// The controller's configuration and the current properties of its quorum.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings {
     /// `node.id`.
@@ -18,15 +18,15 @@ pub struct Settings {
     pub cluster_id: ByteString,
     /// The level of `kraft.version`.
     pub kraft_version: i16,
-    /// The highest level of it that every voter is known to know.
+    /// The highest level of `kraft.version` that all voters are known to support.
     pub kraft_version_max: i16,
-    /// The voters of the quorum, this node among them.
+    /// The voters of the quorum, including this node.
     pub voters: BTreeSet<NodeId>,
-    /// Whether nobody fetches the metadata log from this node.
+    /// True if no other node fetches the metadata log from this node.
     pub is_alone: bool,
-    /// The rule for the names of new topics.
+    /// The naming policy for new topics.
     pub topic_names: Option<TopicNames>,
-    /// Everything else, as the file says it.
+    /// The static configuration of this node.
     pub properties: Properties,
 }
 
@@ -47,14 +47,14 @@ impl Settings {
         self.properties.int(&log::MIN_INSYNC_REPLICAS)
     }
 
-    /// As much of `controller_mutation_rate` as comes together in that time may be used at once.
+    /// Returns the burst window of `controller_mutation_rate`. A client may use the quota of this whole window at once.
     pub(super) fn mutation_burst_ms(&self) -> i64 {
         let windows = i64::from(self.properties.int(&quorum::CONTROLLER_QUOTA_WINDOW_NUM));
         let seconds = i64::from(self.properties.int(&quorum::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS));
         windows.saturating_mul(seconds).saturating_mul(1000)
     }
 
-    /// After what time without a record one is written; `None` for never.
+    /// Returns the idle time after which a no-op record is written, or `None` if no-op records are disabled.
     pub(super) fn idle_interval_ms(&self) -> Option<i64> {
         let interval = self.properties.int(&quorum::METADATA_MAX_IDLE_INTERVAL_MS);
         (interval > 0 && !self.is_alone).then_some(i64::from(interval))
@@ -64,28 +64,28 @@ impl Settings {
         i64::from(self.properties.int(&quorum::BROKER_SESSION_TIMEOUT_MS))
     }
 
-    /// How often preferred leaders are elected; `None` where they are not.
+    /// Returns the interval of preferred leader elections, or `None` if they are disabled.
     pub(super) fn imbalance_interval_ms(&self) -> Option<i64> {
         let interval = self.properties.long(&server::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS);
         self.properties.boolean(&server::AUTO_LEADER_REBALANCE_ENABLE).then(|| interval.saturating_mul(1000))
     }
 
-    /// How often what nobody leads is looked for.
+    /// Returns the interval between checks for leaderless partitions.
     pub(super) fn unclean_interval_ms(&self) -> i64 {
         self.properties.long(&log::UNCLEAN_LEADER_ELECTION_INTERVAL_MS)
     }
 
-    /// How long a delegation token lives, renewals included.
+    /// Returns the maximum lifetime of a delegation token, including renewals.
     pub(super) fn token_lifetime_max_ms(&self) -> i64 {
         self.properties.long(&security::DELEGATION_TOKEN_MAX_LIFETIME_MS)
     }
 
-    /// How long one lives without a renewal.
+    /// Returns the lifetime of a delegation token that is not renewed.
     pub(super) fn token_lifetime_ms(&self) -> i64 {
         self.properties.long(&security::DELEGATION_TOKEN_EXPIRY_TIME_MS)
     }
 
-    /// How often expired ones are looked for.
+    /// Returns the interval between checks for expired delegation tokens.
     pub(super) fn token_sweep_interval_ms(&self) -> i64 {
         self.properties.long(&security::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS)
     }

@@ -1,4 +1,4 @@
-//! State by replay, one request, the whole outcome.
+//! Controller tests. Each test builds state by replaying records, sends a request and checks the complete outcome.
 
 use milena_protocol::messages::alter_configs;
 use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
@@ -40,10 +40,10 @@ impl Quorum {
         quorum
     }
 
-    /// A cluster of the controller `node` alone.
+    /// A cluster with only the controller `node` and no brokers.
     fn empty(node: i32) -> Self {
         let mut loader = MetadataLoader::default();
-        // What other features bring is tested where they are turned on.
+        // Tests of other features enable those features themselves.
         let is_needed = |record: &MetadataRecord| matches!(record, MetadataRecord::FeatureLevelRecord(level) if level.name == "metadata.version");
         let levels = feature_records().filter(is_needed);
         for (offset, record) in bootstrap_records(levels, 1).iter().enumerate() {
@@ -64,7 +64,7 @@ impl Quorum {
         Self(Controller::new(settings, loader.published().clone(), Timestamp(0), 1))
     }
 
-    /// A new process of the broker, after an orderly end of the former one.
+    /// Registers and unfences a new incarnation of the broker, as after a clean shutdown.
     fn restart_broker(&mut self, id: i32) {
         let broker_epoch = self.register(id);
         let heartbeat = BrokerHeartbeatRequest {
@@ -80,7 +80,7 @@ impl Quorum {
         assert!(matches!(reply, ControllerReply::Heartbeat(Ok(heartbeat)) if !heartbeat.is_fenced));
     }
 
-    /// A new process of the broker, fenced.
+    /// Registers a new incarnation of the broker, which stays fenced.
     fn register(&mut self, id: i32) -> i64 {
         let previous_broker_epoch = self.image().broker(NodeId(id)).map_or(-1, |broker| broker.epoch);
         let start = self.image().next_offset().0;
@@ -198,7 +198,7 @@ fn mk_replacement(
     }
 }
 
-/// A process of the broker `id`, told apart from its former ones by `start`.
+/// Returns a registration request for broker `id`. Different values of `start` give different incarnation ids.
 fn incarnation(id: i32, start: i64) -> BrokerRegistrationRequest {
     let feature = |name: &str, min_supported_version, max_supported_version| Feature {
         name: name.into(),
@@ -368,7 +368,7 @@ fn a_refused_topic_does_not_hold_up_the_others_and_validation_writes_nothing() {
         let ControllerReply::TopicsCreated(results) = reply else { panic!("{reply:?}") };
         let codes: Vec<_> = results.iter().map(|(_, result)| result.as_ref().err().map(|r| r.code)).collect();
         let (invalid, twice) = (ErrorCode::InvalidTopicException, ErrorCode::InvalidRequest);
-        assert_eq!(codes, [None, Some(invalid), Some(twice)], "what is named twice is refused once");
+        assert_eq!(codes, [None, Some(invalid), Some(twice)], "a duplicate topic gets a single error");
         assert_eq!(records.is_empty(), validate_only);
     }
     assert!(quorum.image().topic("a").is_some());
@@ -411,12 +411,12 @@ fn topics_are_deleted_by_name_or_id() {
 fn partitions_grow_and_never_shrink() {
     let mut quorum = Quorum::new();
     quorum.create(mk_topic("a", 3, 1)).unwrap();
-    let refused = |message: &str| Err((ErrorCode::InvalidPartitions, message.to_owned()));
+    let rejected = |message: &str| Err((ErrorCode::InvalidPartitions, message.to_owned()));
     assert_eq!(
         quorum.grow("a", 2),
-        refused("The topic a currently has 3 partition(s); 2 would not be an increase.")
+        rejected("The topic a currently has 3 partition(s); 2 would not be an increase.")
     );
-    assert_eq!(quorum.grow("a", 3), refused("Topic already has 3 partition(s)."));
+    assert_eq!(quorum.grow("a", 3), rejected("Topic already has 3 partition(s)."));
     assert_eq!(quorum.grow("nope", 3).unwrap_err().0, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(quorum.grow("a", i32::MAX).unwrap_err().0, ErrorCode::PolicyViolation);
     quorum.grow("a", 5).unwrap();
@@ -430,7 +430,7 @@ fn partitions_grow_and_never_shrink() {
     assert_eq!(quorum.image().topic("a").unwrap().partition_count(), 6);
 }
 
-/// Kind and name of a resource, changes as (key, operation, value), code and message of the refusal.
+/// A test case: resource type and name, changes as (key, operation, value), and the expected error code and message.
 type Refused<'a> = (ResourceType, &'a str, Vec<(&'a str, i8, Option<&'a str>)>, ErrorCode, &'a str);
 
 const SET: i8 = 0;
@@ -454,8 +454,8 @@ fn configurations_change_by_increments() {
     let broker = ResourceType::Broker;
     assert_eq!(quorum.alter(broker, "", &[("log.retention.ms", SET, Some("5"))]), Ok(1));
     assert_eq!(quorum.alter(broker, "1", &[("log.retention.ms", SET, Some("5"))]), Ok(1));
-    let of_listener = "listener.name.external.max.connections";
-    assert_eq!(quorum.alter(broker, "1", &[(of_listener, SET, Some("5"))]), Ok(1));
+    let listener_key = "listener.name.external.max.connections";
+    assert_eq!(quorum.alter(broker, "1", &[(listener_key, SET, Some("5"))]), Ok(1));
 }
 
 #[test]
@@ -468,14 +468,14 @@ fn a_value_has_a_longest_length_however_it_comes_about() {
     assert_eq!(quorum.alter(topic, "t", &[(replicas, SET, Some(&longest))]), Ok(1));
     let message =
         "The configuration value cannot be added because it exceeds the maximum value size of 32767 bytes.";
-    let refused = Err((ErrorCode::InvalidConfig, message.to_owned()));
-    assert_eq!(quorum.alter(topic, "t", &[(replicas, APPEND, Some("1:1"))]), refused);
-    assert_eq!(quorum.alter(topic, "t", &[(replicas, SET, Some(&value(9_000)))]), refused);
-    assert_eq!(quorum.replace(topic as i8, "t", &[(replicas, Some(&value(9_000)))]), refused);
+    let rejected = Err((ErrorCode::InvalidConfig, message.to_owned()));
+    assert_eq!(quorum.alter(topic, "t", &[(replicas, APPEND, Some("1:1"))]), rejected);
+    assert_eq!(quorum.alter(topic, "t", &[(replicas, SET, Some(&value(9_000)))]), rejected);
+    assert_eq!(quorum.replace(topic as i8, "t", &[(replicas, Some(&value(9_000)))]), rejected);
     let mut topic = mk_topic("u", 1, 1);
     let (name, value) = (replicas.into(), Some(value(9_000).into()));
     topic.configs.push(CreatableTopicConfig { name, value });
-    assert_eq!(quorum.create(topic).map(drop), refused.map(drop));
+    assert_eq!(quorum.create(topic).map(drop), rejected.map(drop));
 }
 
 #[test]
@@ -687,22 +687,22 @@ fn brokers_keep_one_min_isr_while_eligible_leaders_are_tracked() {
     let mut quorum = Quorum::new();
     let level = FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 1 };
     quorum.0.replay(&level.into());
-    let refused = |message: &str| Err((ErrorCode::InvalidConfig, message.to_owned()));
+    let rejected = |message: &str| Err((ErrorCode::InvalidConfig, message.to_owned()));
     assert_eq!(
         quorum.alter(ResourceType::Broker, "", &[(key, set, Some("2"))]),
         Ok(2),
-        "the value, and that nobody is eligible by the former one"
+        "one record sets the value and one clears the ELR"
     );
     assert_eq!(
         quorum.alter(ResourceType::Broker, "1", &[(key, set, Some("2"))]),
-        refused("Broker-level min.insync.replicas cannot be altered while ELR is enabled.")
+        rejected("Broker-level min.insync.replicas cannot be altered while ELR is enabled.")
     );
     assert_eq!(
         quorum.alter(ResourceType::Broker, "", &[(key, delete, None)]),
-        refused("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.")
+        rejected("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.")
     );
     let (code, _) = quorum.alter(ResourceType::Broker, "1", &[(key, set, Some("0x10"))]).unwrap_err();
-    assert_eq!(code, ErrorCode::InvalidRequest, "what is no number is told first");
+    assert_eq!(code, ErrorCode::InvalidRequest, "the invalid number is reported first");
     assert_eq!(quorum.alter(ResourceType::Broker, "1", &[("log.retention.ms", set, Some("7"))]), Ok(1));
 }
 
@@ -712,7 +712,7 @@ fn the_epoch_of_a_registration_is_its_own_offset() {
     quorum.create(mk_topic("a", 3, 1)).unwrap();
     let next = quorum.image().next_offset().0;
     let own = quorum.register(1);
-    assert_eq!(own, next + 3, "behind the changes of three partitions");
+    assert_eq!(own, next + 3, "the record follows three partition changes");
     assert_eq!(quorum.image().broker(NodeId(1)).unwrap().epoch, own);
 }
 
@@ -730,11 +730,11 @@ fn a_new_replica_on_another_broker_takes_over_when_the_leader_restarts() {
 fn producer_ids_are_given_in_blocks_and_never_twice() {
     let mut quorum = Quorum::new();
     let broker_epoch = quorum.image().broker(NodeId(1)).unwrap().epoch;
-    let ask = ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch });
-    assert_eq!(quorum.ask(ask.clone()).1, ControllerReply::ProducerIds(Ok(ProducerId(0))));
-    assert_eq!(quorum.ask(ask).1, ControllerReply::ProducerIds(Ok(ProducerId(PRODUCER_ID_BLOCK))));
+    let request = ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch });
+    assert_eq!(quorum.ask(request.clone()).1, ControllerReply::ProducerIds(Ok(ProducerId(0))));
+    assert_eq!(quorum.ask(request).1, ControllerReply::ProducerIds(Ok(ProducerId(PRODUCER_ID_BLOCK))));
     let stale =
         ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch: -1 });
-    let ControllerReply::ProducerIds(Err(refusal)) = quorum.ask(stale).1 else { panic!("stale") };
-    assert_eq!(refusal.code, ErrorCode::StaleBrokerEpoch);
+    let ControllerReply::ProducerIds(Err(rejection)) = quorum.ask(stale).1 else { panic!("stale") };
+    assert_eq!(rejection.code, ErrorCode::StaleBrokerEpoch);
 }

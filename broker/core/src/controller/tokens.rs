@@ -1,6 +1,7 @@
-//! Delegation tokens (KIP-48, KIP-373): logins that a user lends for a while. The user, and those whom the token names, renew and end it.
+//! Delegation tokens (KIP-48, KIP-373): temporary credentials that act on behalf of a user. The owner and the listed renewers can
+//! renew and expire a token.
 //!
-//! Records hold no secret. That of a token is its id, signed by a key of the configuration, which the shell does.
+//! The records contain no secrets. The server derives a token's secret by signing its id with a configured key.
 //!
 //! Source: `DelegationTokenControlManager` of Apache Kafka.
 
@@ -13,9 +14,9 @@ use milena_protocol::{ErrorCode, Timestamp};
 use super::request::{CreateToken, ExpireToken, RenewToken};
 use super::{Controller, ControllerReply, Decision, Refusal};
 
-/// Tokens that are removed at a time.
+/// The maximum number of expired tokens that one check removes.
 const SWEPT_MAX: usize = 1000;
-/// Bytes of a token's record: it names those who may renew it.
+/// The maximum size of a token's record, which includes the list of renewers.
 const RECORD_BYTES_MAX: usize = 64 * 1024;
 
 impl Controller {
@@ -35,8 +36,8 @@ impl Controller {
         };
         let record = MetadataRecord::from(token.clone());
         if record.to_bytes().len() > RECORD_BYTES_MAX {
-            let refusal = Refusal::new(ErrorCode::InvalidRequest, "The token has too many renewers");
-            return (Vec::new(), ControllerReply::TokenCreated(Err(refusal)));
+            let rejection = Refusal::new(ErrorCode::InvalidRequest, "The token has too many renewers");
+            return (Vec::new(), ControllerReply::TokenCreated(Err(rejection)));
         }
         (vec![record], ControllerReply::TokenCreated(Ok(token)))
     }
@@ -55,7 +56,7 @@ impl Controller {
         changed(renewed)
     }
 
-    /// A negative period ends the token at once.
+    /// Changes the token's expiry time. A negative period removes the token immediately.
     pub(super) fn expire_token(&self, now: Timestamp, request: &ExpireToken) -> Decision {
         let ExpireToken { token_id, requester, period_ms } = request;
         let token = self.find_token(token_id).and_then(|token| {
@@ -73,21 +74,21 @@ impl Controller {
         self.image.token(id).ok_or(ErrorCode::DelegationTokenNotFound.into())
     }
 
-    /// Removes tokens whose time is over.
+    /// Removes expired tokens.
     pub(super) fn sweep_tokens(&mut self, now: Timestamp) -> Vec<MetadataRecord> {
         if self.next_token_sweep().is_none_or(|due| due > now) {
             return Vec::new();
         }
         let expired = self.image.tokens().filter(|token| has_expired(token, now));
         let records: Vec<_> = expired.take(SWEPT_MAX).map(|token| removal(&token.token_id)).collect();
-        // At once while there are more.
+        // If the limit was reached, run again immediately.
         let is_done = records.len() < SWEPT_MAX;
         let pause_ms = if is_done { self.settings.token_sweep_interval_ms() } else { 0 };
         self.tokens_swept_next = Timestamp(later(now, pause_ms));
         records
     }
 
-    /// `None` while there is no token.
+    /// Returns the time of the next check for expired tokens, or `None` if there are no tokens.
     pub(super) fn next_token_sweep(&self) -> Option<Timestamp> {
         self.image.tokens().next().map(|_| self.tokens_swept_next)
     }
@@ -102,7 +103,7 @@ fn check_renewer(token: &DelegationTokenRecord, requester: &ByteString) -> Resul
     if may { Ok(()) } else { Err(ErrorCode::DelegationTokenOwnerMismatch.into()) }
 }
 
-/// The token as it is when it expires then, or at its latest.
+/// Returns the token with its expiry time set to `timestamp`, capped at its maximum lifetime.
 fn expiring(token: &DelegationTokenRecord, timestamp: i64) -> DelegationTokenRecord {
     DelegationTokenRecord { expiration_timestamp: timestamp.min(token.max_timestamp), ..token.clone() }
 }
@@ -117,7 +118,7 @@ fn changed(token: Result<DelegationTokenRecord, Refusal>) -> Decision {
             let expires_at = token.expiration_timestamp;
             (vec![token.into()], ControllerReply::TokenChanged(Ok(expires_at)))
         }
-        Err(refusal) => (Vec::new(), ControllerReply::TokenChanged(Err(refusal))),
+        Err(rejection) => (Vec::new(), ControllerReply::TokenChanged(Err(rejection))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The rule that the names of new topics follow. Topics that there are stay, and those of Kafka itself are exempt.
+//! The naming policy for new topics. Existing topics and Kafka's internal topics are exempt.
 
 use milena_protocol::ErrorCode;
 use regex::Regex;
@@ -6,7 +6,7 @@ use regex::Regex;
 use super::Refusal;
 use crate::metadata::topic_name;
 
-/// A pattern for whole names, and what it means in words.
+/// A pattern that must match the whole topic name, with a human-readable description.
 #[derive(Debug, Clone)]
 pub struct TopicNames {
     pattern: String,
@@ -21,13 +21,13 @@ impl PartialEq for TopicNames {
 }
 
 impl TopicNames {
-    /// The rule of a regular expression; without words it speaks for itself.
-    pub fn new(pattern: &str, words: Option<&str>) -> Result<Self, regex::Error> {
-        // By itself first: a bracket too many must not end the group.
+    /// Creates a policy from a regular expression. Without a description, error messages show the pattern.
+    pub fn new(pattern: &str, description: Option<&str>) -> Result<Self, regex::Error> {
+        // Compile the pattern alone first, so that an unbalanced parenthesis cannot close the enclosing group.
         Regex::new(pattern)?;
         let regex = Regex::new(&format!("^(?:{pattern})$"))?;
-        let words = words.filter(|words| !words.is_empty()).unwrap_or(pattern);
-        Ok(Self { pattern: pattern.to_owned(), regex, words: words.to_owned() })
+        let description = description.filter(|description| !description.is_empty()).unwrap_or(pattern);
+        Ok(Self { pattern: pattern.to_owned(), regex, words: description.to_owned() })
     }
 
     pub(super) fn check(&self, name: &str) -> Result<(), Refusal> {
@@ -50,9 +50,9 @@ mod tests {
             assert_eq!(rule.check(name), Ok(()), "{name}");
         }
         for name in ["gps", "gps.v1.", "my.gps.v1", "tests", "gps.v1\n"] {
-            let refusal = rule.check(name).expect_err(name);
-            assert_eq!(refusal.code, ErrorCode::PolicyViolation);
-            assert!(refusal.message.unwrap().ends_with("rule for names: <name>.v<version>"));
+            let rejection = rule.check(name).expect_err(name);
+            assert_eq!(rejection.code, ErrorCode::PolicyViolation);
+            assert!(rejection.message.unwrap().ends_with("rule for names: <name>.v<version>"));
         }
     }
 

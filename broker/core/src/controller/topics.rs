@@ -22,27 +22,27 @@ impl Controller {
     pub(super) fn create_topics(&mut self, topics: &[CreatableTopic], validate_only: bool) -> Decision {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(topics.len());
-        let mut alike: InMetrics = self.image.topics().filter_map(|topic| in_metrics(&topic.name)).collect();
+        let mut by_metric_name: InMetrics = self.image.topics().filter_map(|topic| in_metrics(&topic.name)).collect();
         let twice = repeated(topics.iter().map(|topic| &topic.name));
         let once = topics.iter().filter(|topic| !twice.contains(&topic.name));
         if once.map(|topic| self.partitions_asked(topic)).sum::<usize>() > RECORDS_PER_REQUEST_MAX {
             return too_many(topics);
         }
         let mut named = BTreeSet::new();
-        // What is named twice is refused once.
+        // A topic that appears twice gets a single error.
         for topic in topics.iter().filter(|topic| named.insert(&topic.name)) {
             let result = if twice.contains(&topic.name) {
                 Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
                 let named =
-                    check_name(&self.image, &topic.name, &alike).and_then(|()| self.check_rule(topic));
+                    check_name(&self.image, &topic.name, &by_metric_name).and_then(|()| self.check_rule(topic));
                 named.and_then(|()| self.create_topic(topic))
             };
             results.push((
                 topic.name.clone(),
                 result.map(|(created, new)| {
                     records.extend(new);
-                    alike.extend(in_metrics(&topic.name));
+                    by_metric_name.extend(in_metrics(&topic.name));
                     created
                 }),
             ));
@@ -60,7 +60,7 @@ impl Controller {
         self.settings.topic_names.as_ref().map_or(Ok(()), |rule| rule.check(&topic.name))
     }
 
-    /// How many partitions a topic would have, were all else right.
+    /// Returns the number of partitions that the topic would have, assuming that the request is otherwise valid.
     fn partitions_asked(&self, topic: &CreatableTopic) -> usize {
         match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => self.settings.num_partitions().try_into().unwrap_or(0),
@@ -75,7 +75,7 @@ impl Controller {
     ) -> Result<(CreatedTopic, Vec<MetadataRecord>), Refusal> {
         let configs = check_configs(topic)?;
         let replicas = self.replicas_of(topic)?;
-        // The topics of coordinators are made for all, whoever asked first.
+        // Internal topics serve all clients, so the client that triggers their creation is not charged.
         if !topic_name::is_internal(&topic.name) {
             self.mutations.pay(replicas.len())?;
         }
@@ -105,7 +105,7 @@ impl Controller {
         }
     }
 
-    /// The replicas of each partition, as the request says or as they are placed.
+    /// Returns the replicas of each partition, from the request's manual assignment or from automatic placement.
     fn replicas_of(&mut self, topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
         if !topic.assignments.is_empty() {
             return manual_replicas(&self.image, topic);
@@ -169,12 +169,12 @@ impl Controller {
     }
 }
 
-/// A request that asks for too much is refused before its topics are looked at.
+/// Rejects every topic of a request that has too many partitions in total.
 fn too_many(topics: &[CreatableTopic]) -> Decision {
-    let refusal =
+    let rejection =
         Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
-    let refused = topics.iter().map(|topic| (topic.name.clone(), Err(refusal.clone())));
-    (Vec::new(), ControllerReply::TopicsCreated(refused.collect()))
+    let rejected = topics.iter().map(|topic| (topic.name.clone(), Err(rejection.clone())));
+    (Vec::new(), ControllerReply::TopicsCreated(rejected.collect()))
 }
 
 pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a ByteString>) -> BTreeSet<&'a ByteString> {
@@ -182,14 +182,14 @@ pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a ByteString>) -> BTree
     names.filter(|name| !seen.insert(*name)).collect()
 }
 
-/// Topics by what metrics make of their names: two that look alike there must not exist side by side.
+/// Maps normalized metric names to topic names. Two topics must not have the same normalized name.
 type InMetrics = BTreeMap<String, ByteString>;
 
 fn in_metrics(name: &ByteString) -> Option<(String, ByteString)> {
     Some((topic_name::in_metrics(name)?, name.clone()))
 }
 
-fn check_name(image: &MetadataImage, name: &ByteString, alike: &InMetrics) -> Result<(), Refusal> {
+fn check_name(image: &MetadataImage, name: &ByteString, by_metric_name: &InMetrics) -> Result<(), Refusal> {
     if *name == topic_name::CLUSTER_METADATA {
         let message = format!("Creation of internal topic {name} is prohibited.");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
@@ -198,7 +198,7 @@ fn check_name(image: &MetadataImage, name: &ByteString, alike: &InMetrics) -> Re
     if image.topic(name).is_some() {
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
-    match topic_name::in_metrics(name).and_then(|name| alike.get(&name)) {
+    match topic_name::in_metrics(name).and_then(|name| by_metric_name.get(&name)) {
         None => Ok(()),
         Some(other) => {
             let message = format!("Topic '{name}' collides with existing topic: {other}");
@@ -207,7 +207,7 @@ fn check_name(image: &MetadataImage, name: &ByteString, alike: &InMetrics) -> Re
     }
 }
 
-/// Validates the configuration of a new topic and yields its records.
+/// Validates the configuration of a new topic and returns its records.
 fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
     let null: Vec<&str> = topic.configs.iter().filter(|c| c.value.is_none()).map(|c| &*c.name).collect();

@@ -1,7 +1,7 @@
-//! What decisions about partitions look at: an image and what is configured, and the changes that follow when brokers
-//! come, go or lose directories.
+//! A read-only view of the image and settings for partition decisions. It computes the changes that follow when brokers join,
+//! leave or lose directories.
 //!
-//! Each function yields the records of one step; a second step that builds on the first looks at an image that has them.
+//! Each function returns the records of one step. A step that depends on an earlier one needs an image that includes its records.
 //! Source: `ReplicationControlManager` of Apache Kafka.
 
 use milena_protocol::messages::metadata_records::{
@@ -15,50 +15,50 @@ use crate::config::topic;
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
 
-/// The `fenced` of a change of registration that fences.
+/// The `fenced` value of a registration change that fences the broker.
 const FENCE: i8 = 1;
-/// The `fenced` of one that unfences.
+/// The `fenced` value that unfences the broker.
 const UNFENCE: i8 = -1;
-/// The `in_controlled_shutdown` of one that begins a controlled shutdown.
+/// The `in_controlled_shutdown` value that starts a controlled shutdown.
 const IN_CONTROLLED_SHUTDOWN: i8 = 1;
-/// The leader of a partition without one.
+/// The leader id of a leaderless partition.
 pub(super) const NO_LEADER: NodeId = NodeId::NONE;
 
-/// An image with the settings that rule over it.
+/// A metadata image together with the controller's settings.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct View<'a> {
     pub(super) image: &'a MetadataImage,
     pub(super) settings: &'a Settings,
 }
 
-/// What is configured for the partitions of a topic.
+/// The topic configuration that affects ISR changes and elections.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rules {
-    /// `min.insync.replicas`, as far as there are replicas.
+    /// `min.insync.replicas`, capped at the replication factor.
     pub(super) min_isr: usize,
     /// `unclean.leader.election.enable`.
     pub(super) unclean: bool,
 }
 
 impl Rules {
-    /// The election where a leader has to be found.
+    /// Returns the election type to use when a partition needs a new leader.
     pub(super) fn election(self) -> Election {
         if self.unclean { Election::Unclean } else { Election::Online }
     }
 }
 
-/// The broker that a step is about: the image does not show yet what becomes of it.
+/// A change of one broker's state that is being decided and is not yet in the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turnover {
-    /// All are as the image says.
+    /// No broker changes its state.
     None,
-    /// It leaves the ISRs and leads nothing.
+    /// The broker leaves all ISRs and gives up its leaderships.
     Leaves(NodeId),
-    /// It may lead from now on.
+    /// The broker becomes able to lead.
     Joins(NodeId),
-    /// It begins again with everything it had, and leads nothing yet: it stays in the ISRs, or eligible.
+    /// The broker restarts with all its data and cannot lead yet. It stays in the ISR or the ELR.
     Restarts(NodeId),
-    /// It lost what it had, or may have: it leaves the ISRs and is eligible nowhere.
+    /// The broker has lost data, or may have. It leaves the ISR and the ELR.
     Lost(NodeId),
 }
 
@@ -72,7 +72,7 @@ impl Turnover {
 }
 
 impl<'a> View<'a> {
-    /// Whether eligible leader replicas are kept (KIP-966).
+    /// Returns true if eligible leader replicas are enabled (KIP-966).
     pub(super) fn has_elr(self) -> bool {
         self.image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
     }
@@ -88,28 +88,28 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether `node` may lead once the turnover is done.
-    pub(super) fn may_lead(self, turnover: Turnover, node: NodeId) -> bool {
+    /// Returns true if `node` may lead after the transition.
+    pub(super) fn may_lead(self, transition: Turnover, node: NodeId) -> bool {
         let is_staying = |broker: &BrokerImage| !broker.in_controlled_shutdown;
-        match turnover {
+        match transition {
             Turnover::Leaves(id) | Turnover::Lost(id) | Turnover::Restarts(id) if id == node => false,
             Turnover::Joins(joiner) if joiner == node => self.image.broker(node).is_some_and(is_staying),
             _ => self.image.is_active(node),
         }
     }
 
-    /// The changes of every partition of `select` that the turnover asks for.
+    /// Returns the change records that the transition causes for all partitions that match `select`.
     pub(super) fn turn_over(
         self,
-        turnover: Turnover,
+        transition: Turnover,
         select: impl Fn(&PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics() {
-            let mut rules = None;
+            let mut policy = None;
             for (index, partition) in topic.partitions().filter(|(_, partition)| select(partition)) {
-                let rules = *rules.get_or_insert_with(|| self.rules(topic));
-                let change = self.turned_over(turnover, topic, (index, partition), rules);
+                let policy = *policy.get_or_insert_with(|| self.rules(topic));
+                let change = self.turned_over(transition, topic, (index, partition), policy);
                 records.extend(change.build().map(MetadataRecord::from));
             }
         }
@@ -118,31 +118,31 @@ impl<'a> View<'a> {
 
     fn turned_over(
         self,
-        turnover: Turnover,
+        transition: Turnover,
         topic: &'a TopicImage,
         (index, partition): (PartitionIndex, &'a PartitionImage),
-        rules: Rules,
+        policy: Rules,
     ) -> Change<'a> {
-        let mut change = Change::new(self, (topic.id, index), partition, rules);
-        change.turnover = turnover;
-        change.election = rules.election();
-        let leaver = match turnover {
-            // It stays eligible.
-            Turnover::Restarts(node) if self.has_elr() && partition.isr.len() <= rules.min_isr => Some(node),
-            _ => turnover.leaver(),
+        let mut change = Change::new(self, (topic.id, index), partition, policy);
+        change.turnover = transition;
+        change.election = policy.election();
+        let leaver = match transition {
+            // The replica moves from the ISR to the ELR.
+            Turnover::Restarts(node) if self.has_elr() && partition.isr.len() <= policy.min_isr => Some(node),
+            _ => transition.leaver(),
         };
         change.isr.retain(|node| leaver != Some(*node));
         change
     }
 
-    /// The broker is out of the ISRs and leads nothing; then it is fenced.
+    /// Returns the records that remove the broker from all ISRs and leaderships, and then fence it.
     pub(super) fn fence(self, id: NodeId) -> Vec<MetadataRecord> {
         let mut records = self.turn_over(Turnover::Leaves(id), |p| p.isr.contains(&id) || p.leader == id);
         records.extend(self.registration_change(id, |change| change.fenced = FENCE));
         records
     }
 
-    /// The broker is unfenced and leads what nobody leads and it may.
+    /// Returns the records that unfence the broker and elect it for leaderless partitions where possible.
     pub(super) fn unfence(self, id: NodeId) -> Vec<MetadataRecord> {
         let mut records: Vec<_> =
             self.registration_change(id, |change| change.fenced = UNFENCE).into_iter().collect();
@@ -150,7 +150,7 @@ impl<'a> View<'a> {
         records
     }
 
-    /// The broker is on its way out, others take over what they can.
+    /// Returns the records that start a controlled shutdown and move leadership to other brokers where possible.
     pub(super) fn begin_shutdown(self, id: NodeId) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         if self.image.broker(id).is_some_and(|broker| !broker.in_controlled_shutdown) {
@@ -163,9 +163,9 @@ impl<'a> View<'a> {
         records
     }
 
-    /// The former incarnation of a broker has ended, with everything it had on its disks or not. The next one has the
-    /// directories `present`; replicas in others are gone.
-    /// It stays in the ISRs that `stays` accepts, where it has everything.
+    /// Returns the partition changes for the end of a broker's previous incarnation. `is_clean` is true if it shut down cleanly
+    /// and so lost no data. The new incarnation has the directories `present`; replicas in other directories are lost. After a
+    /// clean shutdown, the broker stays in the ISR of the partitions that match `stays`.
     pub(super) fn end_incarnation(
         self,
         id: NodeId,
@@ -182,7 +182,7 @@ impl<'a> View<'a> {
         records
     }
 
-    /// The broker no longer has what was committed to the partitions of `select`.
+    /// Returns the changes for the partitions matching `select`, whose committed records the broker has lost.
     pub(super) fn lose(self, id: NodeId, select: impl Fn(&PartitionImage) -> bool) -> Vec<MetadataRecord> {
         let counts = |p: &PartitionImage| {
             p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id) || p.leader == id
@@ -190,7 +190,7 @@ impl<'a> View<'a> {
         self.turn_over(Turnover::Lost(id), |p| counts(p) && select(p))
     }
 
-    /// The broker is known no more.
+    /// Returns the records that remove the broker from all ISRs and unregister it.
     pub(super) fn unregister(self, id: NodeId, epoch: i64) -> Vec<MetadataRecord> {
         let has = |p: &PartitionImage| p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id);
         let mut records = self.turn_over(Turnover::Leaves(id), has);
@@ -198,7 +198,7 @@ impl<'a> View<'a> {
         records
     }
 
-    /// Directories of a broker are found offline: it leaves the ISRs of what is in them.
+    /// Returns the records for failed log directories. The replicas in these directories leave their ISRs.
     pub(super) fn directories_offline(self, id: NodeId, offline: &[Uuid]) -> Vec<MetadataRecord> {
         let Some(broker) = self.image.broker(id) else { return Vec::new() };
         let (lost, online): (Vec<Uuid>, Vec<Uuid>) =
@@ -206,16 +206,16 @@ impl<'a> View<'a> {
         if lost.is_empty() {
             return Vec::new();
         }
-        let is_hit = |p: &PartitionImage| p.directory(id).is_some_and(|directory| lost.contains(&directory));
-        let mut records = self.turn_over(Turnover::Leaves(id), is_hit);
-        // A record cannot say that none is left: such a broker is about to end.
+        let is_affected = |p: &PartitionImage| p.directory(id).is_some_and(|directory| lost.contains(&directory));
+        let mut records = self.turn_over(Turnover::Leaves(id), is_affected);
+        // A record cannot express an empty directory list. A broker without online directories shuts down anyway.
         if !online.is_empty() {
             records.extend(self.registration_change(id, |change| change.log_dirs = online));
         }
         records
     }
 
-    /// Directories of a broker take no new replicas.
+    /// Returns the record that updates the broker's cordoned directories, which accept no new replicas, if they changed.
     pub(super) fn directories_cordoned(self, id: NodeId, cordoned: &[Uuid]) -> Option<MetadataRecord> {
         let before = self.image.broker(id)?.cordoned_log_dirs.as_deref();
         let is_same = |before: &[Uuid]| {

@@ -1,4 +1,4 @@
-//! The bounded table of sessions: by id, by last use, and by how readily they are given up.
+//! The bounded cache of fetch sessions, indexed by id, by last use and by eviction rank.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -6,13 +6,14 @@ use milena_protocol::Timestamp;
 
 use super::{PARTITIONS_MAX, Session};
 
-/// A session that is unused for longer may be dropped for any other; one that lived longer may be dropped for a larger.
+/// Any new session may evict a session that was unused for longer than this. A larger new session may evict a session that is
+/// older than this.
 pub const EVICTION_MS: i64 = 120_000;
 /// A session that is unused for longer is removed even if the cache has room. Equals the default of
 /// `connections.max.idle.ms`.
 const IDLE_MS_MAX: i64 = 600_000;
 
-/// How readily a session is given up, least worth first: consumers before followers, small before large.
+/// The eviction order as `(is_follower, size, id)`: consumers before followers, and small sessions before large ones.
 type Worth = (bool, usize, i32);
 
 #[derive(Debug)]
@@ -21,9 +22,9 @@ pub(super) struct Cache {
     entries: HashMap<i32, Entry>,
     partitions: usize,
     by_last_use: BTreeSet<(Timestamp, i32)>,
-    /// What a consumer's session may replace.
+    /// The sessions that a new consumer session may evict.
     evictable_by_all: BTreeSet<Worth>,
-    /// What a follower's session may replace.
+    /// The sessions that a new follower session may evict.
     evictable_by_followers: BTreeSet<Worth>,
 }
 
@@ -32,7 +33,7 @@ struct Entry {
     session: Session,
     created: Timestamp,
     last_used: Timestamp,
-    /// Partitions it had when last used, by which it is counted and sorted.
+    /// The number of partitions at the last use. It determines the cache's partition count and the eviction rank.
     size: usize,
 }
 
@@ -71,8 +72,8 @@ impl Cache {
     pub(super) fn make_room(&mut self, now: Timestamp, is_follower: bool, size: usize) -> bool {
         let unused = self.by_last_use.iter().take_while(|(used, _)| is_past(*used, now)).map(|(_, id)| *id);
         let evictable = if is_follower { &self.evictable_by_followers } else { &self.evictable_by_all };
-        let lesser = evictable.iter().take_while(|worth| **worth <= (is_follower, size, 0));
-        let mut candidates = unused.chain(lesser.map(|worth| worth.2));
+        let lesser = evictable.iter().take_while(|rank| **rank <= (is_follower, size, 0));
+        let mut candidates = unused.chain(lesser.map(|rank| rank.2));
         let (mut evicted, mut partitions) = (BTreeSet::new(), self.partitions.saturating_add(size));
         while self.entries.len() - evicted.len() >= self.slots || partitions > PARTITIONS_MAX {
             let Some(id) = candidates.next() else { return false };
@@ -90,7 +91,7 @@ impl Cache {
         idle.inspect(|(_, id)| self.remove(*id)).is_some()
     }
 
-    /// Takes in a session for which there is room, under a new positive id.
+    /// Inserts a session under a new positive id and returns the id. The caller must have made room for it.
     pub(super) fn insert(&mut self, now: Timestamp, random: u32, session: Session) -> i32 {
         let id = self.free_id(random);
         self.entries.insert(id, Entry { session, created: now, last_used: now, size: 0 });
@@ -106,7 +107,7 @@ impl Cache {
         id
     }
 
-    /// A session was used, and may have another size.
+    /// Updates the last use and the size of a session.
     pub(super) fn touch(&mut self, id: i32, now: Timestamp) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         self.by_last_use.remove(&(entry.last_used, id));

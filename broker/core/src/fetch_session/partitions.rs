@@ -1,7 +1,7 @@
-//! The partitions of one session: what was asked of each, and what its reader was told last.
+//! The partitions of one fetch session, with their fetch parameters and the offsets that were last sent to the client.
 //!
-//! They have an order, in which they are read. Whoever gets records moves to the end, so that all get their turn when an
-//! answer is too small for all of them.
+//! Partitions are read in order. A partition that returns records moves to the end, so that no partition starves when the
+//! response is too small for all of them.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,7 +11,7 @@ use milena_protocol::{ErrorCode, Offset, TopicId};
 
 use super::{Outcome, PartitionKey, Wanted, name};
 
-/// Says that the reader was told nothing yet.
+/// Marks an offset that has not been sent to the client yet.
 const UNTOLD: Offset = Offset(-1);
 
 #[derive(Debug, Default)]
@@ -29,14 +29,14 @@ struct Cached {
 }
 
 impl CachedPartitions {
-    /// Those of a first request and what its answer tells.
+    /// Creates the partitions of a new session from the first fetch and its results.
     pub(super) fn new(partitions: &[Wanted], outcomes: &[Outcome]) -> Self {
         let mut cached = Self::default();
-        for (wanted, outcome) in partitions.iter().zip(outcomes) {
-            let mut told =
-                Cached { wanted: wanted.clone(), high_watermark: UNTOLD, log_start_offset: UNTOLD };
-            told.learn(outcome);
-            cached.push(told);
+        for (target, outcome) in partitions.iter().zip(outcomes) {
+            let mut entry =
+                Cached { wanted: target.clone(), high_watermark: UNTOLD, log_start_offset: UNTOLD };
+            entry.learn(outcome);
+            cached.push(entry);
         }
         cached
     }
@@ -49,18 +49,18 @@ impl CachedPartitions {
         self.in_order.is_empty()
     }
 
-    /// From now on `asked` is asked of a partition, which comes last when it is new.
-    pub(super) fn ask(&mut self, key: &PartitionKey, asked: &FetchPartition) {
-        match self.places.get(key).and_then(|place| self.in_order.get_mut(place)) {
+    /// Updates the fetch parameters of a partition. A new partition is added at the end.
+    pub(super) fn ask(&mut self, key: &PartitionKey, requested: &FetchPartition) {
+        match self.places.get(key).and_then(|position| self.in_order.get_mut(position)) {
             Some(cached) => {
-                // A reader that follows another epoch by now has ignored the last answer.
-                if cached.wanted.asked.current_leader_epoch != asked.current_leader_epoch {
+                // A client that has moved to another leader epoch ignored the last response.
+                if cached.wanted.asked.current_leader_epoch != requested.current_leader_epoch {
                     cached.high_watermark = UNTOLD;
                 }
-                cached.wanted.asked = asked.clone();
+                cached.wanted.asked = requested.clone();
             }
             None => self.push(Cached {
-                wanted: Wanted { key: key.clone(), name: None, asked: asked.clone() },
+                wanted: Wanted { key: key.clone(), name: None, asked: requested.clone() },
                 high_watermark: UNTOLD,
                 log_start_offset: UNTOLD,
             }),
@@ -68,34 +68,34 @@ impl CachedPartitions {
     }
 
     pub(super) fn forget(&mut self, key: &PartitionKey) {
-        if let Some(place) = self.places.remove(key) {
-            self.in_order.remove(&place);
+        if let Some(position) = self.places.remove(key) {
+            self.in_order.remove(&position);
         }
     }
 
-    /// What to read, in order. Names that were unknown are looked up again.
+    /// Returns the partitions to read, in order. Retries the lookup of topic names that were unknown.
     pub(super) fn wanted(&mut self, name_of: impl Fn(TopicId) -> Option<ByteString>) -> Vec<Wanted> {
         let with_name = |cached: &mut Cached| {
-            let wanted = &mut cached.wanted;
-            if wanted.name.is_none() {
-                wanted.name = name(&wanted.key, &name_of);
+            let target = &mut cached.wanted;
+            if target.name.is_none() {
+                target.name = name(&target.key, &name_of);
             }
-            wanted.clone()
+            target.clone()
         };
         self.in_order.values_mut().map(with_name).collect()
     }
 
-    /// Takes in what was read; yields which of it the reader must be told.
+    /// Records the read results. Returns for each partition whether the response must include it.
     pub(super) fn learn(&mut self, partitions: &[Wanted], outcomes: &[Outcome]) -> Vec<bool> {
-        let learn = |(wanted, outcome): (&Wanted, &Outcome)| {
-            let Some(place) = self.places.get(&wanted.key).copied() else { return false };
-            let is_told = self.in_order.get_mut(&place).is_some_and(|cached| cached.learn(outcome));
+        let learn = |(target, outcome): (&Wanted, &Outcome)| {
+            let Some(position) = self.places.get(&target.key).copied() else { return false };
+            let is_included = self.in_order.get_mut(&position).is_some_and(|cached| cached.learn(outcome));
             if outcome.records_bytes > 0
-                && let Some(cached) = self.in_order.remove(&place)
+                && let Some(cached) = self.in_order.remove(&position)
             {
                 self.push(cached);
             }
-            is_told
+            is_included
         };
         partitions.iter().zip(outcomes).map(learn).collect()
     }
@@ -108,12 +108,14 @@ impl CachedPartitions {
 }
 
 impl Cached {
-    /// Whether the reader must be told: records, an error, a redirection, or offsets that moved.
+    /// Records a read result. Returns true if the response must include it: it has records, an error, a redirection or changed
+    /// offsets.
     fn learn(&mut self, outcome: &Outcome) -> bool {
         let is_failed = outcome.error != ErrorCode::None;
         let is_moved = self.high_watermark != outcome.high_watermark
             || self.log_start_offset != outcome.log_start_offset;
-        // The reader learns when the error is over. One whose log diverges cuts it off, and takes in nothing else.
+        // Send the high watermark again next time: the client must see that the error has cleared, and a follower with a
+        // diverging log only truncates and ignores the rest of the response.
         let is_ignored = is_failed || outcome.is_redirected;
         self.high_watermark = if is_ignored { UNTOLD } else { outcome.high_watermark };
         self.log_start_offset = outcome.log_start_offset;

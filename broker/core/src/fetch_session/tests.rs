@@ -1,4 +1,4 @@
-//! Exact outcomes of requests, one after the other, and of a full cache.
+//! Tests of fetch session request sequences and of cache eviction.
 
 use milena_protocol::Uuid;
 
@@ -17,16 +17,16 @@ fn mk_id_key(id: u128, partition: i32) -> PartitionKey {
 }
 
 fn mk_request(session_id: i32, epoch: i32, partitions: &[PartitionKey]) -> SessionRequest {
-    let asked = |key: &PartitionKey| {
-        let asked = FetchPartition { partition: key.partition.0, ..FetchPartition::default() };
-        (key.clone(), asked)
+    let requested = |key: &PartitionKey| {
+        let requested = FetchPartition { partition: key.partition.0, ..FetchPartition::default() };
+        (key.clone(), requested)
     };
     SessionRequest {
         session_id,
         epoch,
         uses_topic_ids: partitions.iter().any(|key| key.topic.is_empty()),
         is_follower: false,
-        partitions: partitions.iter().map(asked).collect(),
+        partitions: partitions.iter().map(requested).collect(),
         forgotten: Vec::new(),
     }
 }
@@ -40,15 +40,15 @@ fn mk_error(error: ErrorCode) -> Outcome {
     Outcome { error, log_start_offset: Offset(-1), ..mk_outcome(0, -1) }
 }
 
-fn mk_finished(session_id: i32, is_told: &[bool]) -> Finished {
-    Finished { error: ErrorCode::None, session_id, is_told: is_told.to_vec() }
+fn mk_finished(session_id: i32, is_included: &[bool]) -> Finished {
+    Finished { error: ErrorCode::None, session_id, is_told: is_included.to_vec() }
 }
 
 fn nameless(_: TopicId) -> Option<ByteString> {
     None
 }
 
-/// The cache and what it was asked at `now`; the ids of new sessions are 1, 2, 3 ...
+/// A session cache with a virtual clock. New sessions get the ids 1, 2, 3 and so on.
 struct Broker {
     sessions: Sessions,
     now: Timestamp,
@@ -63,35 +63,35 @@ impl Broker {
         self.sessions.begin(self.now, request, nameless)
     }
 
-    fn finish(&mut self, turn: &Turn, outcomes: &[Outcome]) -> Finished {
-        self.sessions.finish(self.now, 2, turn, outcomes)
+    fn finish(&mut self, fetch: &Turn, outcomes: &[Outcome]) -> Finished {
+        self.sessions.finish(self.now, 2, fetch, outcomes)
     }
 
-    /// A first request whose partitions stand at [`HW`]; yields the session's id.
+    /// Opens a session whose partitions have the high watermark [`HW`]. Returns the session id.
     fn open(&mut self, is_follower: bool, partitions: i32) -> i32 {
         let keys: Vec<_> = (0..partitions).map(|index| mk_key("t", index)).collect();
-        let turn = self.begin(SessionRequest { is_follower, ..mk_request(0, 0, &keys) }).unwrap();
-        self.finish(&turn, &vec![mk_outcome(0, HW); keys.len()]).session_id
+        let fetch = self.begin(SessionRequest { is_follower, ..mk_request(0, 0, &keys) }).unwrap();
+        self.finish(&fetch, &vec![mk_outcome(0, HW); keys.len()]).session_id
     }
 
-    /// A further request that names `keys`: the order of the partitions, and what is told of them.
+    /// Runs an incremental fetch without changes. Returns the partition order and the response.
     fn go_on(&mut self, id: i32, epoch: i32, outcomes: &[Outcome]) -> (Vec<i32>, Finished) {
-        let turn = self.begin(mk_request(id, epoch, &[])).unwrap();
-        (order(&turn), self.finish(&turn, outcomes))
+        let fetch = self.begin(mk_request(id, epoch, &[])).unwrap();
+        (order(&fetch), self.finish(&fetch, outcomes))
     }
 }
 
-fn order(turn: &Turn) -> Vec<i32> {
-    turn.partitions.iter().map(|wanted| wanted.key.partition.0).collect()
+fn order(fetch: &Turn) -> Vec<i32> {
+    fetch.partitions.iter().map(|target| target.key.partition.0).collect()
 }
 
-/// A follower whose log parts from the leader's cuts it off, and takes in nothing else of the answer.
+/// A follower with a diverging log truncates it and ignores the rest of the response.
 #[test]
 fn what_went_with_a_redirection_in_the_first_answer_is_told_again() {
     let mut broker = Broker::new(10);
-    let turn = broker.begin(mk_request(0, 0, &[mk_key("t", 0)])).unwrap();
+    let fetch = broker.begin(mk_request(0, 0, &[mk_key("t", 0)])).unwrap();
     let same = mk_outcome(0, HW);
-    let id = broker.finish(&turn, &[Outcome { is_redirected: true, ..same }]).session_id;
+    let id = broker.finish(&fetch, &[Outcome { is_redirected: true, ..same }]).session_id;
     assert_eq!(broker.go_on(id, 1, &[same]).1, mk_finished(id, &[true]));
     assert_eq!(broker.go_on(id, 2, &[same]).1, mk_finished(id, &[false]));
 }
@@ -102,14 +102,14 @@ fn session_tells_only_what_changed() {
     let id = broker.open(false, 3);
     assert_eq!(id, 1);
     let same = mk_outcome(0, HW);
-    let told = |is_told: [bool; 3]| mk_finished(id, &is_told);
-    assert_eq!(broker.go_on(id, 1, &[same; 3]), (vec![0, 1, 2], told([false; 3])));
+    let response = |is_included: [bool; 3]| mk_finished(id, &is_included);
+    assert_eq!(broker.go_on(id, 1, &[same; 3]), (vec![0, 1, 2], response([false; 3])));
     let moved = [mk_outcome(0, HW + 1), same, Outcome { log_start_offset: Offset(2), ..same }];
-    assert_eq!(broker.go_on(id, 2, &moved), (vec![0, 1, 2], told([true, false, true])));
-    assert_eq!(broker.go_on(id, 3, &moved).1, told([false; 3]), "each change is told once");
+    assert_eq!(broker.go_on(id, 2, &moved), (vec![0, 1, 2], response([true, false, true])));
+    assert_eq!(broker.go_on(id, 3, &moved).1, response([false; 3]), "each change is sent once");
     let redirected = Outcome { is_redirected: true, ..same };
-    assert_eq!(broker.go_on(id, 4, &[moved[0], redirected, moved[2]]).1, told([false, true, false]));
-    assert_eq!(broker.go_on(id, 5, &moved).1, told([false, true, false]), "what went with it is told again");
+    assert_eq!(broker.go_on(id, 4, &[moved[0], redirected, moved[2]]).1, response([false, true, false]));
+    assert_eq!(broker.go_on(id, 5, &moved).1, response([false, true, false]), "offsets are resent after a redirection");
 }
 
 #[test]
@@ -141,16 +141,16 @@ fn named_partitions_join_change_and_leave() {
     let mut request = mk_request(id, 1, &[mk_key("t", 0), mk_key("u", 7)]);
     request.partitions[0].1.fetch_offset = 42;
     request.forgotten = vec![mk_key("t", 1), mk_key("t", 99)];
-    let turn = broker.begin(request).unwrap();
-    assert_eq!(order(&turn), [0, 7]);
-    assert_eq!((turn.partitions[0].asked.fetch_offset, turn.partitions[1].name.as_deref()), (42, Some("u")));
+    let fetch = broker.begin(request).unwrap();
+    assert_eq!(order(&fetch), [0, 7]);
+    assert_eq!((fetch.partitions[0].asked.fetch_offset, fetch.partitions[1].name.as_deref()), (42, Some("u")));
     let outcomes = [mk_outcome(0, HW), mk_outcome(0, HW)];
-    assert_eq!(broker.finish(&turn, &outcomes), mk_finished(id, &[false, true]), "a new one is told");
+    assert_eq!(broker.finish(&fetch, &outcomes), mk_finished(id, &[false, true]), "a new partition is included");
     assert_eq!(broker.sessions.partitions(), 2);
     let mut request = mk_request(id, 2, &[]);
     request.forgotten = vec![mk_key("t", 0), mk_key("u", 7)];
-    let turn = broker.begin(request).unwrap();
-    assert_eq!(broker.finish(&turn, &[]), mk_finished(0, &[]), "without partitions it is closed");
+    let fetch = broker.begin(request).unwrap();
+    assert_eq!(broker.finish(&fetch, &[]), mk_finished(0, &[]), "without partitions it is closed");
     assert_eq!(broker.begin(mk_request(id, 3, &[])), Err(ErrorCode::FetchSessionIdNotFound));
     assert!(broker.sessions.is_empty());
 }
@@ -159,11 +159,11 @@ fn named_partitions_join_change_and_leave() {
 fn reader_of_another_epoch_is_told_again() {
     let mut broker = Broker::new(10);
     let id = broker.open(true, 1);
-    for (session_epoch, leader_epoch, is_told) in [(1, 7, true), (2, 7, false), (3, 8, true)] {
+    for (session_epoch, leader_epoch, is_included) in [(1, 7, true), (2, 7, false), (3, 8, true)] {
         let mut request = mk_request(id, session_epoch, &[mk_key("t", 0)]);
         request.partitions[0].1.current_leader_epoch = leader_epoch;
-        let turn = broker.begin(request).unwrap();
-        assert_eq!(broker.finish(&turn, &[mk_outcome(0, HW)]), mk_finished(id, &[is_told]));
+        let fetch = broker.begin(request).unwrap();
+        assert_eq!(broker.finish(&fetch, &[mk_outcome(0, HW)]), mk_finished(id, &[is_included]));
     }
 }
 
@@ -186,10 +186,10 @@ fn refused_request_leaves_the_session_as_it_is() {
 fn overtaken_request_changes_nothing() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 1);
-    let parked = broker.begin(mk_request(id, 1, &[])).unwrap();
+    let pending = broker.begin(mk_request(id, 1, &[])).unwrap();
     assert_eq!(broker.begin(mk_request(id, 1, &[])), Err(ErrorCode::InvalidFetchSessionEpoch), "a duplicate");
     let next = broker.begin(mk_request(id, 2, &[])).unwrap();
-    let overtaken = broker.finish(&parked, &[mk_outcome(9, HW + 1)]);
+    let overtaken = broker.finish(&pending, &[mk_outcome(9, HW + 1)]);
     let error = ErrorCode::InvalidFetchSessionEpoch;
     assert_eq!(overtaken, Finished { error, session_id: id, is_told: vec![false] });
     assert_eq!(broker.finish(&next, &[mk_outcome(0, HW + 1)]), mk_finished(id, &[true]));
@@ -199,10 +199,10 @@ fn overtaken_request_changes_nothing() {
 fn request_whose_session_was_closed_is_answered_in_full() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 1);
-    let parked = broker.begin(mk_request(id, 1, &[])).unwrap();
+    let pending = broker.begin(mk_request(id, 1, &[])).unwrap();
     let last = broker.begin(mk_request(id, -1, &[mk_key("t", 0)])).unwrap();
     assert_eq!(broker.finish(&last, &[mk_outcome(0, HW)]), mk_finished(0, &[true]));
-    assert_eq!(broker.finish(&parked, &[mk_outcome(0, HW)]), mk_finished(id, &[true]));
+    assert_eq!(broker.finish(&pending, &[mk_outcome(0, HW)]), mk_finished(id, &[true]));
     assert!(broker.sessions.is_empty());
 }
 
@@ -216,31 +216,31 @@ fn last_of_several_for_one_partition_counts() {
     let mut broker = Broker::new(10);
     let mut request = mk_request(0, 0, &[mk_key("t", 0), mk_key("t", 1), mk_key("t", 0)]);
     request.partitions[2].1.fetch_offset = 8;
-    let turn = broker.begin(request).unwrap();
-    assert_eq!((order(&turn), turn.partitions[0].asked.fetch_offset), (vec![0, 1], 8));
+    let fetch = broker.begin(request).unwrap();
+    assert_eq!((order(&fetch), fetch.partitions[0].asked.fetch_offset), (vec![0, 1], 8));
 }
 
 #[test]
 fn name_of_an_id_is_found_later_and_then_kept() {
     let mut broker = Broker::new(10);
-    let turn = broker.begin(mk_request(0, 0, &[mk_id_key(1, 0)])).unwrap();
-    assert_eq!(turn.partitions[0].name, None);
-    let id = broker.finish(&turn, &[mk_error(ErrorCode::UnknownTopicId)]).session_id;
+    let fetch = broker.begin(mk_request(0, 0, &[mk_id_key(1, 0)])).unwrap();
+    assert_eq!(fetch.partitions[0].name, None);
+    let id = broker.finish(&fetch, &[mk_error(ErrorCode::UnknownTopicId)]).session_id;
     for (epoch, today) in [(1, Some("old")), (2, Some("new")), (3, None)] {
         let request = SessionRequest { uses_topic_ids: true, ..mk_request(id, epoch, &[]) };
-        let turn = broker.sessions.begin(START, request, |_| today.map(ByteString::from_static)).unwrap();
-        assert_eq!(turn.partitions[0].name.as_deref(), Some("old"));
+        let fetch = broker.sessions.begin(START, request, |_| today.map(ByteString::from_static)).unwrap();
+        assert_eq!(fetch.partitions[0].name.as_deref(), Some("old"));
     }
 }
 
-/// What a further session finds in a cache of two slots that are taken.
+/// Each case opens a third session in a full cache with two slots.
 #[test]
 fn full_cache_gives_up_what_is_worth_least() {
     struct Case {
         why: &'static str,
-        /// Follower or not, and partitions.
+        /// The existing sessions as (is follower, partition count).
         there: [(bool, i32); 2],
-        /// How long they lived when last used, and how long that was ago.
+        /// The age of the existing sessions at their last use, and the time since that use.
         lived_ms: i64,
         unused_ms: i64,
         new: (bool, i32),
@@ -259,15 +259,15 @@ fn full_cache_gives_up_what_is_worth_least() {
     let cases = [
         case("young sessions stay", [one, one], 0, 0, (consumer, 9), None),
         case("at the limit it is not old", [one, one], EVICTION_MS, 0, (consumer, 9), None),
-        case("old and smaller goes", [two, one], EVICTION_MS + 1, 0, (consumer, 2), Some(2)),
-        case("old and as large stays", [two, two], EVICTION_MS + 1, 0, two, None),
-        case("unused goes, the oldest first", [(consumer, 9), one], 0, EVICTION_MS + 1, one, Some(1)),
+        case("an old, smaller session is evicted", [two, one], EVICTION_MS + 1, 0, (consumer, 2), Some(2)),
+        case("an old session of equal size stays", [two, two], EVICTION_MS + 1, 0, two, None),
+        case("the oldest unused session is evicted", [(consumer, 9), one], 0, EVICTION_MS + 1, one, Some(1)),
         case("at the limit it is in use", [one, one], 0, EVICTION_MS, two, None),
         case("follower replaces a young, larger one", [two, two], 0, 0, (follower, 1), Some(1)),
         case("follower spares a follower", [(follower, 1), two], 0, 0, (follower, 1), Some(2)),
         case("young followers stay", [(follower, 1), (follower, 1)], 0, 0, (follower, 9), None),
         case(
-            "old followers go for larger ones",
+            "a larger follower evicts an old follower",
             [(follower, 2), (follower, 1)],
             EVICTION_MS + 1,
             0,
@@ -282,7 +282,7 @@ fn full_cache_gives_up_what_is_worth_least() {
             (consumer, 9),
             None,
         ),
-        case("unused followers go too", [(follower, 9), (follower, 9)], 0, EVICTION_MS + 1, one, Some(1)),
+        case("unused followers are evicted too", [(follower, 9), (follower, 9)], 0, EVICTION_MS + 1, one, Some(1)),
     ];
     for Case { why, there, lived_ms, unused_ms, new, evicted } in cases {
         let mut broker = Broker::new(2);
@@ -295,7 +295,7 @@ fn full_cache_gives_up_what_is_worth_least() {
         }
         broker.now.0 += unused_ms;
         let id = broker.open(new.0, new.1);
-        assert_eq!(id, evicted.unwrap_or(0), "{why}: a freed id is the first that is free");
+        assert_eq!(id, evicted.unwrap_or(0), "{why}: the new session reuses the evicted id");
         assert_eq!(broker.sessions.len(), 2, "{why}");
     }
 }
@@ -314,11 +314,11 @@ fn partitions_are_bounded() {
     assert_eq!(broker.open(false, 1), 0, "there is no room for another");
     assert_eq!(broker.sessions.partitions(), PARTITIONS_MAX);
     let request = mk_request(id, 1, &[mk_key("u", 0)]);
-    assert_eq!(broker.begin(request), Err(ErrorCode::FetchSessionIdNotFound), "one that grows is closed");
+    assert_eq!(broker.begin(request), Err(ErrorCode::FetchSessionIdNotFound), "a session that grows too large is closed");
     assert_eq!(broker.sessions.partitions(), PARTITIONS_MAX / 2);
     let long: &'static str = Box::leak("n".repeat(TOPIC_NAME_BYTES_MAX + 1).into_boxed_str());
-    let turn = broker.begin(mk_request(0, 0, &[mk_key(long, 0)])).unwrap();
-    assert_eq!(broker.finish(&turn, &[mk_outcome(0, HW)]), mk_finished(0, &[true]));
+    let fetch = broker.begin(mk_request(0, 0, &[mk_key(long, 0)])).unwrap();
+    assert_eq!(broker.finish(&fetch, &[mk_outcome(0, HW)]), mk_finished(0, &[true]));
 }
 
 #[test]
@@ -349,8 +349,8 @@ fn abandoned_sessions_expire_in_a_cache_that_is_not_full() {
 fn ids_are_positive_and_free() {
     for (random, id) in [(0, 1), (1, 1), (2, 1), (7, 3), (u32::MAX, i32::MAX)] {
         let mut sessions = Sessions::new(10);
-        let turn = sessions.begin(START, mk_request(0, 0, &[mk_key("t", 0)]), nameless).unwrap();
-        let made = [0; 2].map(|_| sessions.finish(START, random, &turn, &[mk_outcome(0, HW)]).session_id);
-        assert_eq!(made, [id, epoch_after(id)], "{random}");
+        let fetch = sessions.begin(START, mk_request(0, 0, &[mk_key("t", 0)]), nameless).unwrap();
+        let ids = [0; 2].map(|_| sessions.finish(START, random, &fetch, &[mk_outcome(0, HW)]).session_id);
+        assert_eq!(ids, [id, epoch_after(id)], "{random}");
     }
 }

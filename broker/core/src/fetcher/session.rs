@@ -1,15 +1,15 @@
-//! A fetch session from the fetcher's side: what the leader knows already is not said again (KIP-227).
+//! The client side of a fetch session. Requests omit the partitions that have not changed (KIP-227).
 //!
-//! | state | answer | next |
+//! | state | response | next |
 //! |---|---|---|
 //! | none (epoch 0) | a session id | epoch 1 of that session |
-//! | none | id 0: the leader has no room | none, everything is named each time |
-//! | epoch n | the same id | epoch n + 1; after the largest comes 1 |
-//! | epoch n | id 0: nothing was left in it | none |
+//! | none | id 0: the leader's cache is full | none; every request lists all partitions |
+//! | epoch n | the same id | epoch n + 1; wraps from `i32::MAX` to 1 |
+//! | epoch n | id 0: the session became empty | none |
 //! | any | FETCH_SESSION_ID_NOT_FOUND | none |
-//! | any | another error, or no answer | none, and the leader is told to close the old one |
+//! | any | another error, or no response | none; the next request closes the old session |
 //!
-//! The other side is [`crate::fetch_session`]. Source: `FetchSessionHandler` of Apache Kafka.
+//! The server side is [`crate::fetch_session`]. Source: `FetchSessionHandler` of Apache Kafka.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use super::Key;
 const EPOCH_INITIAL: i32 = 0;
 const ID_NONE: i32 = 0;
 
-/// What is known of the session, and what was asked in it last.
+/// The session id and epoch, and the last fetch parameters of each partition.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     id: i32,
@@ -39,12 +39,12 @@ pub(super) struct Asked {
 }
 
 impl Session {
-    /// The request for what is `wanted`; `None` where there is nothing to say.
-    pub(super) fn next(&mut self, wanted: Vec<(Key, FetchPartition)>) -> Option<Asked> {
+    /// Returns the session fields of the next request for these partitions, or `None` if there is nothing to fetch or remove.
+    pub(super) fn next(&mut self, partitions: Vec<(Key, FetchPartition)>) -> Option<Asked> {
         let is_full = self.epoch == EPOCH_INITIAL;
-        let is_news = |(key, asked): &&(Key, FetchPartition)| is_full || self.asked.get(key) != Some(asked);
-        let topics = topics(wanted.iter().filter(is_news));
-        let all: BTreeMap<Key, FetchPartition> = wanted.into_iter().collect();
+        let is_changed = |(key, requested): &&(Key, FetchPartition)| is_full || self.asked.get(key) != Some(requested);
+        let topics = topics(partitions.iter().filter(is_changed));
+        let all: BTreeMap<Key, FetchPartition> = partitions.into_iter().collect();
         let before = if is_full { BTreeMap::new() } else { std::mem::take(&mut self.asked) };
         let gone: Vec<Key> = before.into_keys().filter(|key| !all.contains_key(key)).collect();
         self.asked = all;
@@ -55,12 +55,12 @@ impl Session {
         Some(Asked { session_id: self.id, epoch: self.epoch, topics, forgotten })
     }
 
-    /// What was asked of a partition last.
+    /// Returns the last fetch parameters of a partition.
     pub(super) fn asked(&self, key: Key) -> Option<&FetchPartition> {
         self.asked.get(&key)
     }
 
-    /// Takes in an answer.
+    /// Updates the session from a response.
     pub(super) fn on_answer(&mut self, response: &FetchResponse) -> Result<(), ErrorCode> {
         match ErrorCode::from(response.error_code) {
             ErrorCode::None => {}
@@ -77,27 +77,27 @@ impl Session {
         Ok(())
     }
 
-    /// Begins another session with the next request, which closes this one.
+    /// Makes the next request close this session and start a new one.
     pub(super) fn renew(&mut self) {
         self.epoch = EPOCH_INITIAL;
     }
 }
 
-/// An error of the session alone, after which everything is asked for anew.
+/// Returns true for errors that affect only the session. The next request is then a full fetch.
 pub(super) fn is_of_session(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch)
 }
 
-/// Neighbours of one topic share an entry.
+/// Groups consecutive partitions of the same topic into one entry.
 fn topics<'a>(partitions: impl Iterator<Item = &'a (Key, FetchPartition)>) -> Vec<FetchTopic> {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for (Key { topic_id: TopicId(topic_id), .. }, asked) in partitions {
+    for (Key { topic_id: TopicId(topic_id), .. }, requested) in partitions {
         match topics.last_mut() {
-            Some(last) if last.topic_id == *topic_id => last.partitions.push(asked.clone()),
+            Some(last) if last.topic_id == *topic_id => last.partitions.push(requested.clone()),
             _ => topics.push(FetchTopic {
                 topic: ByteString::new(),
                 topic_id: *topic_id,
-                partitions: vec![asked.clone()],
+                partitions: vec![requested.clone()],
             }),
         }
     }

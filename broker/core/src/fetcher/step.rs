@@ -1,52 +1,52 @@
-//! What a fetcher asks the shell to do with a log.
+//! The log operations that a fetcher requests from its caller.
 
 use milena_protocol::{LeaderEpoch, Offset, Records};
 
 use super::truncation::EpochEnd;
 use super::{Key, Position};
 
-/// What is to be done with the log of a partition.
+/// An operation to apply to a partition's log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Step {
-    /// Which partition.
+    /// The partition.
     pub key: Key,
-    /// The epoch of the leader that it is done for.
+    /// The leader epoch that the step belongs to.
     pub leader_epoch: LeaderEpoch,
-    /// What.
+    /// The operation.
     pub action: Action,
 }
 
-/// See [`Step`].
+/// The log operation of a [`Step`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Cut the log off where [`truncation::target`] says.
+    /// Truncates the log to the offset that [`truncation::target`] computes.
     Diverged(EpochEnd),
-    /// Cut the log off at this offset.
+    /// Truncates the log to this offset.
     Truncate(Offset),
-    /// Remove everything; the log begins at this offset.
+    /// Deletes all records and restarts the log at this offset.
     Restart(Offset),
-    /// Append at `offset`, the log end, whole batches as the leader has them, none or more.
+    /// Appends zero or more complete batches, unchanged, at the log end offset.
     Append(Fetched),
 }
 
-/// Records of the leader, and how far it says that the partition reaches.
+/// Records fetched from the leader, with the leader's offsets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fetched {
-    /// Where they belong.
+    /// The offset to append at.
     pub offset: Offset,
     /// Whole batches.
     pub records: Records,
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// The leader's log start.
+    /// The leader's log start offset.
     pub log_start: Offset,
 }
 
-/// Why a step was not done.
+/// The reason why a step failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepError {
-    /// Not all of it was done: what follows this position is fetched again.
+    /// The step was not fully applied. Fetching resumes from this position.
     Refused(Position),
-    /// The log failed, or is gone.
+    /// The log has failed or was removed.
     Failed,
 }

@@ -1,4 +1,4 @@
-//! One fetcher against answers as a leader gives them, and against what makes it start over.
+//! Tests of one fetcher with simulated leader responses, including errors and resets.
 
 use std::cell::RefCell;
 
@@ -40,7 +40,7 @@ fn at(log_end: i64, last_epoch: i32) -> Position {
     Position { log_end: Offset(log_end), last_epoch: LeaderEpoch(last_epoch) }
 }
 
-/// Follows partitions 0 up to `count` from offset 10 on, whose last record is of epoch 4.
+/// Returns a fetcher that follows partitions `0..count` from offset 10, with last epoch 4.
 fn mk_fetcher(count: i32) -> Fetcher {
     let mut fetcher = Fetcher::new(SETTINGS);
     (0..count).for_each(|partition| fetcher.follow(key(partition), "truck_gps".into(), EPOCH, at(10, 4)));
@@ -71,10 +71,10 @@ fn mk_answer(session_id: i32, partitions: Vec<PartitionData>) -> FetchResponse {
     FetchResponse { session_id, responses: vec![topic], ..FetchResponse::default() }
 }
 
-/// Session id, epoch, partitions that are named with their offsets, those that are forgotten.
+/// Returns the session id, the session epoch, the listed partitions with their offsets, and the removed partitions.
 fn shape(request: FetchRequest) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
     let named = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let named = named.map(|asked| (asked.partition, asked.fetch_offset)).collect();
+    let named = named.map(|requested| (requested.partition, requested.fetch_offset)).collect();
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone()).collect();
     (request.session_id, request.session_epoch, named, forgotten)
 }
@@ -96,7 +96,7 @@ fn session_names_only_what_changed() {
     fetcher.forget(key(5));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 3, vec![], vec![1, 5]));
     fetcher.on_answer(NOW, mk_answer(0, vec![]));
-    assert_eq!(next(&mut fetcher), None, "there is nothing to ask");
+    assert_eq!(next(&mut fetcher), None, "there is nothing to fetch");
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn broken_session_begins_anew() {
         next(&mut fetcher);
         match code {
             Some(code) => {
-                let answer = FetchResponse { error_code: code.code(), ..FetchResponse::default() };
-                assert_eq!(fetcher.on_answer(NOW, answer), []);
+                let response = FetchResponse { error_code: code.code(), ..FetchResponse::default() };
+                assert_eq!(fetcher.on_answer(NOW, response), []);
             }
             None => fetcher.on_lost(),
         }
@@ -135,8 +135,8 @@ fn without_a_session_those_that_waited_come_first() {
 fn request_says_who_asks_and_what_it_has() {
     let request = next(&mut mk_fetcher(1)).unwrap();
     assert_eq!(request.replica_state, ReplicaState { replica_id: 2, replica_epoch: 31 });
-    let asked = &request.topics[0].partitions[0];
-    assert_eq!((asked.current_leader_epoch, asked.last_fetched_epoch, asked.log_start_offset), (5, 4, 0));
+    let requested = &request.topics[0].partitions[0];
+    assert_eq!((requested.current_leader_epoch, requested.last_fetched_epoch, requested.log_start_offset), (5, 4, 0));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn answer_becomes_steps_of_the_epoch_that_was_asked_for() {
     next(&mut fetcher);
     fetcher.follow(key(2), "truck_gps".into(), LeaderEpoch(6), at(10, 4));
     let diverging_epoch = EpochEndOffset { epoch: 3, end_offset: 7 };
-    let answer = mk_answer(
+    let response = mk_answer(
         77,
         vec![
             mk_data(0, 11, b"records"),
@@ -163,7 +163,7 @@ fn answer_becomes_steps_of_the_epoch_that_was_asked_for() {
     let epoch_end = EpochEnd { epoch: LeaderEpoch(3), end_offset: Offset(7) };
     let step = |partition, action| Step { key: key(partition), leader_epoch: EPOCH, action };
     let expected = [step(0, Action::Append(fetched)), step(1, Action::Diverged(epoch_end))];
-    assert_eq!(fetcher.on_answer(NOW, answer), expected);
+    assert_eq!(fetcher.on_answer(NOW, response), expected);
 }
 
 #[test]
@@ -188,10 +188,10 @@ fn errors_delay_fail_or_reset() {
         let mut fetcher = mk_fetcher(1);
         next(&mut fetcher);
         assert_eq!(fetcher.on_answer(NOW, mk_answer(0, vec![mk_error(0, code)])), []);
-        let is_asked_now = next(&mut fetcher).is_some();
+        let is_fetched_now = next(&mut fetcher).is_some();
         let later = NOW.plus_ms(DELAY_MS_MIN);
-        let is_asked_later = fetcher.next_fetch(later, 31, &Starts::default()).is_some();
-        (is_asked_now, is_asked_later, fetcher.failed(), fetcher.resetting(NOW).len())
+        let is_fetched_later = fetcher.next_fetch(later, 31, &Starts::default()).is_some();
+        (is_fetched_now, is_fetched_later, fetcher.failed(), fetcher.resetting(NOW).len())
     };
     for code in [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch, ErrorCode::UnknownTopicId] {
         assert_eq!(after(code), (false, true, 0, 0), "{code:?}");
@@ -207,8 +207,8 @@ fn delays_grow_to_the_backoff_and_bound_the_wait_of_the_others() {
     let mut waits = Vec::new();
     for _ in 0..8 {
         fetcher.next_fetch(now, 31, &Starts::default()).unwrap();
-        let answer = mk_answer(0, vec![mk_error(0, ErrorCode::UnknownLeaderEpoch)]);
-        fetcher.on_answer(now, answer);
+        let response = mk_answer(0, vec![mk_error(0, ErrorCode::UnknownLeaderEpoch)]);
+        fetcher.on_answer(now, response);
         waits.push(fetcher.next_fetch(now, 31, &Starts::default()).unwrap().max_wait_ms);
         now = fetcher.next_deadline(now).unwrap();
     }
@@ -252,23 +252,23 @@ fn throttled_partition_waits_unless_it_is_in_sync() {
     assert_eq!(named(fetcher.next_fetch(NOW, 31, &logs)), [(1, 10)]);
     fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(1, 10, b"")]));
     logs.throttled.borrow_mut().push(key(1));
-    assert_eq!(named(fetcher.next_fetch(NOW, 31, &logs)), [(1, 10)], "it has what is committed");
+    assert_eq!(named(fetcher.next_fetch(NOW, 31, &logs)), [(1, 10)], "partition 1 is in sync");
 }
 
 #[test]
 fn leader_waits_only_where_all_that_is_asked_for_is_caught_up() {
     let mut fetcher = mk_fetcher(2);
     next(&mut fetcher);
-    assert!(!fetcher.is_caught_up(), "the leader has not said yet how far it is");
+    assert!(!fetcher.is_caught_up(), "the leader's high watermark is still unknown");
     fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
     next(&mut fetcher);
-    assert!(!fetcher.is_caught_up(), "records are on their way");
+    assert!(!fetcher.is_caught_up(), "the fetched records are not appended yet");
     fetcher.on_position(NOW, (key(1), EPOCH), Ok(at(12, 5)));
     next(&mut fetcher);
     assert!(fetcher.is_caught_up());
     fetcher.follow(key(1), "truck_gps".into(), LeaderEpoch(6), at(12, 5));
     fetcher.follow(key(5), "truck_gps".into(), EPOCH, at(0, -1));
-    assert!(fetcher.is_caught_up(), "neither is asked for");
+    assert!(fetcher.is_caught_up(), "neither partition was in the last request");
     next(&mut fetcher);
     assert!(!fetcher.is_caught_up());
 }
@@ -278,11 +278,11 @@ fn truncation_meets_the_leader_where_both_logs_agree() {
     let end = |epoch, offset| EpochEnd { epoch: LeaderEpoch(epoch), end_offset: Offset(offset) };
     let target = |leader, own| truncation::target(leader, own, Offset(20), Offset(6)).0;
     assert_eq!(target(end(3, 12), end(3, 15)), 12, "the leader's epoch ended earlier");
-    assert_eq!(target(end(3, 18), end(3, 15)), 15, "the follower's did");
+    assert_eq!(target(end(3, 18), end(3, 15)), 15, "the follower's epoch ended earlier");
     assert_eq!(target(end(3, 12), end(2, 9)), 9, "an epoch that the follower does not know");
     assert_eq!(target(end(3, 12), end(-1, -1)), 12, "no epoch is known so far back");
     assert_eq!(target(end(-1, 12), end(3, 9)), 12);
-    assert_eq!(target(end(-1, -1), end(3, 9)), 6, "only what is committed is sure");
+    assert_eq!(target(end(-1, -1), end(3, 9)), 6, "falls back to the high watermark");
     assert_eq!(target(end(3, 30), end(3, 25)), 20, "never beyond the log");
 }
 
@@ -292,7 +292,7 @@ fn what_was_appended_before_a_refusal_is_not_asked_for_again() {
     next(&mut fetcher);
     fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(0, 12, b"xx")]));
     fetcher.on_position(NOW, (key(0), EPOCH), Err(StepError::Refused(at(11, 5))));
-    assert_eq!(next(&mut fetcher), None, "a pause");
+    assert_eq!(next(&mut fetcher), None, "the partition backs off");
     let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &Starts::default()).unwrap();
     assert_eq!(shape(request), (0, 0, vec![(0, 11)], vec![]));
 }

@@ -1,8 +1,9 @@
-//! Where a follower cuts its log off so that it is a prefix of the leader's.
+//! Computes the offset to which a follower truncates its log, so that the log becomes a prefix of the leader's log.
 //!
-//! The leader answers the largest epoch at or below that of the follower's last record, and where that epoch ended in its
-//! log. If the follower knows the epoch, both logs agree up to the smaller end. If not, nothing of the follower's later
-//! epochs is the leader's: it cuts down to the largest epoch below, and asks again with that.
+//! The leader responds with its largest epoch at or below the epoch of the follower's last record, and with the end offset of
+//! that epoch. If the follower has the same epoch, the logs match up to the smaller end offset. Otherwise none of the follower's
+//! later epochs exist on the leader. The follower then truncates to the end of its next lower epoch and fetches again with that
+//! epoch.
 //!
 //! Source: KIP-101, KIP-279; `AbstractFetcherThread.getOffsetTruncationState` and `fetchOffsetAndTruncate` of Apache Kafka.
 
@@ -10,7 +11,7 @@ use std::ops::Range;
 
 use milena_protocol::{LeaderEpoch, Offset};
 
-/// An epoch and the offset at which it ended in a log. Both are -1 where a log knows nothing of it.
+/// A leader epoch and its end offset in a log. Both are -1 if the log has no information about the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The epoch.
@@ -19,7 +20,7 @@ pub struct EpochEnd {
     pub end_offset: Offset,
 }
 
-/// Where a follower cuts its log off. `own` is the largest epoch of its log at or below that of the `leader`'s answer.
+/// Returns the offset to truncate to. `own` is the follower's largest epoch at or below the epoch in the leader's response.
 pub fn target(leader: EpochEnd, own: EpochEnd, log_end: Offset, high_watermark: Offset) -> Offset {
     let offset = if leader.end_offset < Offset::ZERO {
         high_watermark
@@ -33,18 +34,18 @@ pub fn target(leader: EpochEnd, own: EpochEnd, log_end: Offset, high_watermark: 
     offset.min(log_end)
 }
 
-/// What to do with a log whose end is not in the leader's.
+/// The action for a follower whose log end offset is outside the leader's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reset {
-    /// Nothing: the end is in range, now.
+    /// The log end offset is now in range, so the log stays unchanged.
     Keep,
-    /// Cut it off at the leader's end.
+    /// Truncates the log to the leader's log end offset.
     Truncate(Offset),
-    /// Remove everything and begin at the leader's start.
+    /// Deletes all records and restarts at the leader's log start offset.
     Restart(Offset),
 }
 
-/// Where a log that ends at `log_end` goes on, if the leader's log has the offsets `leader`.
+/// Returns the action for a log that ends at `log_end` if the leader's log has the offset range `leader`.
 pub fn reset(log_end: Offset, leader: Range<Offset>) -> Reset {
     if leader.end < log_end {
         Reset::Truncate(leader.end)

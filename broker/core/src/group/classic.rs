@@ -1,15 +1,15 @@
-//! A classic group: its members, its generation and its state. No timers, no callers: those are `rebalance.rs`.
+//! A classic group: its members, generation and state. Timers and pending requests are handled in `rebalance.rs`.
 //!
 //! | state | entered when |
 //! |---|---|
 //! | Empty | the group is created; a rebalance ends without members (record) |
-//! | PreparingRebalance | a member joins, leaves, expires, changes what it supports or does not sync in time; the leader joins again |
-//! | CompletingRebalance | every member has joined, or those that have not are out of time |
+//! | PreparingRebalance | a member joins, leaves, expires, changes its protocols or does not sync in time; the leader rejoins |
+//! | CompletingRebalance | all members have joined, or the rebalance timeout has expired |
 //! | Stable | the leader's assignment is in the log (record) |
 //!
-//! Durable are the generation, protocol, leader and the members with their assignments, as of the last record. Members
-//! that join live in memory until the leader's assignment is written; the next coordinator does not know them and
-//! sends them back to join, as Apache Kafka does.
+//! The last record stores the generation, protocol, leader, and members with their assignments. Members that are joining exist
+//! only in memory until the leader's assignment is written. As in Apache Kafka, a new coordinator does not know these members and
+//! makes them join again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ use super::table::Group;
 /// The protocol type whose metadata the coordinator can read.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// Where the group stands; a dead group is one that is not in the table.
+/// The state of a classic group. There is no Dead state, because a dead group is removed from the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Empty,
@@ -47,7 +47,7 @@ impl State {
     }
 }
 
-/// How long the first rebalance of an empty group still waits for more members.
+/// The delay during which the first rebalance of an empty group waits for more members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct InitialDelay {
     pub(super) delay_ms: i32,
@@ -55,14 +55,14 @@ pub(super) struct InitialDelay {
     pub(super) member_added: bool,
 }
 
-/// A group. Members are in the order of their ids, so that one input has one outcome.
+/// A classic group. Members are sorted by id, so that outcomes are deterministic.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ClassicGroup {
     pub(super) id: ByteString,
     pub(super) state: State,
-    /// Set while a rebalance that began in Empty goes on.
+    /// Set during a rebalance that started in the Empty state.
     pub(super) initial: Option<InitialDelay>,
-    /// When the state was entered; `None` for groups that exist through their offsets alone.
+    /// The time at which the state was entered. `None` for a group that exists only because it has offsets.
     pub(super) since: Option<Timestamp>,
     pub(super) generation: i32,
     /// `None` for a group that only stores offsets.
@@ -70,17 +70,17 @@ pub(super) struct ClassicGroup {
     pub(super) protocol: Option<ByteString>,
     pub(super) leader: Option<ByteString>,
     pub(super) members: BTreeMap<ByteString, Member>,
-    /// Ids that were given out; who they were given to has not joined with them yet.
+    /// Member ids that were issued to clients that have not yet joined with them.
     pub(super) pending: BTreeSet<ByteString>,
     /// Members of the generation that have not synced.
     pub(super) pending_sync: BTreeSet<ByteString>,
     /// Member id by group instance id.
     statics: BTreeMap<ByteString, ByteString>,
-    /// Topics of the members; `None` where that is not known.
+    /// The topics that the members subscribe to, or `None` if they are unknown.
     subscribed: Option<BTreeSet<ByteString>>,
     /// A static member that becomes part of the group when its record is replayed.
     pub(super) arriving: Option<Member>,
-    /// A group of another type whose place it takes, until the records of that are removed.
+    /// The group of another type that this group replaces. It is kept until its records are removed.
     pub(super) replaces: Option<Box<Group>>,
 }
 
@@ -114,7 +114,7 @@ impl ClassicGroup {
         self.since = Some(now);
     }
 
-    /// Who a request that names `member`, and perhaps `instance`, comes from.
+    /// Checks that `member` is in the group and, for a static member, that it is the current owner of `instance`.
     pub(super) fn validate_member(
         &self,
         member: &str,
@@ -137,14 +137,14 @@ impl ClassicGroup {
         self.leader.as_ref().is_some_and(|leader| leader == member)
     }
 
-    /// Whether a member of this kind can be in one group with those there are.
+    /// Returns true if a member with this protocol type and these protocols is compatible with the existing members.
     pub(super) fn supports(&self, protocol_type: &ByteString, protocols: &[Protocol]) -> bool {
         if self.is(State::Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let everybody_knows = |name: &str| self.members.values().all(|member| member.supports(name));
+        let all_support = |name: &str| self.members.values().all(|member| member.supports(name));
         self.protocol_type.as_ref() == Some(protocol_type)
-            && protocols.iter().any(|protocol| everybody_knows(&protocol.name))
+            && protocols.iter().any(|protocol| all_support(&protocol.name))
     }
 
     pub(super) fn add(&mut self, member: Member, protocol_type: ByteString) {
@@ -159,7 +159,7 @@ impl ClassicGroup {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Forgets a member, or the id of one that has not joined. Its parked callers are the caller's business.
+    /// Removes a member or a pending member id. The caller must respond to the member's pending requests.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let removed = self.members.remove(id);
         if let Some(instance) = removed.as_ref().and_then(|member| member.instance.as_ref()) {
@@ -173,7 +173,7 @@ impl ClassicGroup {
         removed
     }
 
-    /// Puts `new` in the place of the static member `old`, leadership included.
+    /// Replaces the static member `old` with `new`. If `old` was the leader, `new` becomes the leader.
     pub(super) fn replace(&mut self, old: &ByteString, new: Member) {
         let led = self.is_leader(old);
         self.members.remove(old);
@@ -195,7 +195,7 @@ impl ClassicGroup {
         self.members.values().filter(|member| member.awaiting_join.is_some()).count()
     }
 
-    /// Makes sure that the leader is one of those that joined; false when nobody did.
+    /// Ensures that the leader is a member that has joined. Returns false if no member has joined.
     pub(super) fn elect_joined_leader(&mut self) -> bool {
         let joined = |member: &Member| member.awaiting_join.is_some();
         let current = self.leader.as_ref().and_then(|leader| self.members.get(leader));
@@ -207,17 +207,17 @@ impl ClassicGroup {
         true
     }
 
-    /// The longest time that a member wants a rebalance to wait.
+    /// Returns the largest rebalance timeout of all members.
     pub(super) fn rebalance_timeout_ms(&self) -> i32 {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or_default()
     }
 
-    /// The protocol with most votes among those that all `members` support; each votes for the first it prefers.
+    /// Selects a protocol by vote. Each member votes for its first preference among the protocols that all `members` support.
     pub(super) fn vote<'a>(members: impl Iterator<Item = &'a Member> + Clone) -> Option<ByteString> {
         let names = |member: &'a Member| member.protocols.iter().map(|protocol| &protocol.name);
-        let everybody_knows = |name: &&ByteString| members.clone().all(|member| member.supports(name));
+        let all_support = |name: &&ByteString| members.clone().all(|member| member.supports(name));
         let candidates: BTreeSet<_> =
-            members.clone().take(1).flat_map(names).filter(everybody_knows).collect();
+            members.clone().take(1).flat_map(names).filter(all_support).collect();
         let mut votes: Vec<(&ByteString, usize)> = Vec::new();
         for choice in members.filter_map(|member| names(member).find(|name| candidates.contains(name))) {
             match votes.iter_mut().find(|(name, _)| *name == choice) {
@@ -229,7 +229,7 @@ impl ClassicGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }
 
-    /// Whether offsets of `topic` are in use by members.
+    /// Returns true if a member may be using the offsets of `topic`.
     pub(super) fn is_subscribed(&self, topic: &ByteString) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -245,7 +245,7 @@ impl ClassicGroup {
         self.subscribed.is_some()
     }
 
-    /// Reads the topics from the members' metadata. All versions of it begin with version 0.
+    /// Reads the subscribed topics from the members' metadata. Every version of the metadata starts with the fields of version 0.
     pub(super) fn learn_subscriptions(&mut self) {
         self.subscribed = if self.is_consumer() {
             let topics =
@@ -256,7 +256,7 @@ impl ClassicGroup {
         };
     }
 
-    /// The answer to a member's JoinGroup once the generation stands.
+    /// Returns the JoinGroup response for a member of the current generation.
     pub(super) fn joined(&self, member: &ByteString) -> Joined {
         let members = if self.is_leader(member) { self.joined_members() } else { Vec::new() };
         Joined {
@@ -274,7 +274,7 @@ impl ClassicGroup {
         self.members.values().map(|member| member.joined(self.protocol.as_ref())).collect()
     }
 
-    /// The record of the generation with these members, each with its assignment.
+    /// Returns the group record for the current generation with these members and their assignments.
     pub(super) fn record<'a>(&self, members: impl Iterator<Item = (&'a Member, Bytes)>) -> GroupRecord {
         let protocol = self.protocol.as_ref();
         let value = GroupMetadataValue {
@@ -288,7 +288,7 @@ impl ClassicGroup {
         GroupRecord::Group { key: self.key(), value: Some(value) }
     }
 
-    /// The record of a generation without members.
+    /// Returns the group record for a generation without members.
     pub(super) fn empty_record(&self, generation: i32, now: Timestamp) -> GroupRecord {
         let value = GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
@@ -305,10 +305,10 @@ impl ClassicGroup {
         GroupMetadataKey { group: self.id.clone() }
     }
 
-    /// Takes in what the log says about the group.
+    /// Applies a group record from the log.
     pub(super) fn adopt(&mut self, value: &GroupMetadataValue) {
         if self.is(State::PreparingRebalance) && !self.members.is_empty() {
-            // The record of a group that was created by a member: the member is already further than the record.
+            // This record was written when the first member created the group. The state in memory is already newer.
             return;
         }
         let mut known = std::mem::take(&mut self.members);

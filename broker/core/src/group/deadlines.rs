@@ -1,38 +1,38 @@
-//! The timers of a coordinator, at most one of each name; the shell sleeps until the earliest.
+//! The timers of a coordinator. Each timer is scheduled at most once, and the coordinator task sleeps until the earliest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
-/// What a timer is for.
+/// Identifies a timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// A member of a group has been silent for too long.
+    /// The session timeout of a member, by group id and member id.
     Session(ByteString, ByteString),
-    /// The group has waited long enough for members to join.
+    /// The deadline for the members of a group to join.
     Join(ByteString),
-    /// The group has waited long enough for members to sync.
+    /// The deadline for the members of a group to sync.
     Sync(ByteString),
-    /// A member of a consumer group has had its time to give up partitions, or to join and sync.
+    /// The deadline for a consumer group member to revoke partitions, or to join and sync.
     Rebalance(ByteString, ByteString),
-    /// The records that change the type of a group are replayed.
+    /// Fires after the records that change a group's type have been replayed.
     Converted(ByteString),
-    /// Offsets may have expired.
+    /// The periodic check for expired offsets.
     Retention,
 }
 
-/// Timers by time. They go by a clock that nobody sets; their owner reads the time of day.
+/// Timers ordered by deadline. Deadlines are stored in monotonic time, but the methods take and return wall-clock time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Deadlines {
     by_time: BTreeSet<(Timestamp, Timer)>,
     by_timer: BTreeMap<Timer, Timestamp>,
-    /// How far the time of day is ahead of that clock.
+    /// The offset of the wall clock from the monotonic clock.
     pub(super) ahead_ms: i64,
 }
 
 impl Deadlines {
-    /// Starts `timer`, or moves it.
+    /// Starts or reschedules `timer`.
     pub(super) fn set(&mut self, timer: Timer, at: Timestamp) {
         self.cancel(&timer);
         let at = at.plus_ms(-self.ahead_ms);
@@ -40,26 +40,26 @@ impl Deadlines {
         self.by_timer.insert(timer, at);
     }
 
-    /// Starts `timer` unless it runs.
+    /// Starts `timer` unless it is already running.
     pub(super) fn start(&mut self, timer: Timer, at: Timestamp) {
         if !self.by_timer.contains_key(&timer) {
             self.set(timer, at);
         }
     }
 
-    /// Stops `timer` if it runs.
+    /// Stops `timer` if it is running.
     pub(super) fn cancel(&mut self, timer: &Timer) {
         if let Some((timer, at)) = self.by_timer.remove_entry(timer) {
             self.by_time.remove(&(at, timer));
         }
     }
 
-    /// When the earliest timer is due.
+    /// Returns the earliest deadline.
     pub(super) fn next(&self) -> Option<Timestamp> {
         self.by_time.first().map(|(at, _)| at.plus_ms(self.ahead_ms))
     }
 
-    /// Stops and yields a timer that is due.
+    /// Removes and returns a timer that is due.
     pub(super) fn pop_due(&mut self, now: Timestamp) -> Option<Timer> {
         if self.next()? > now {
             return None;
@@ -69,7 +69,7 @@ impl Deadlines {
         Some(timer)
     }
 
-    /// When `timer` is due, if it runs.
+    /// Returns the deadline of `timer` if it is running.
     pub(super) fn at(&self, timer: &Timer) -> Option<Timestamp> {
         self.by_timer.get(timer).map(|at| at.plus_ms(self.ahead_ms))
     }

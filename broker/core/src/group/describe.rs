@@ -1,4 +1,4 @@
-//! DescribeGroups, ListGroups and DeleteGroups: what administrators see and do.
+//! The admin APIs DescribeGroups, ListGroups and DeleteGroups.
 
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, PartitionIndex};
@@ -35,18 +35,18 @@ fn description(group: &ClassicGroup) -> Description {
     }
 }
 
-pub(super) fn list(groups: &Groups, turn: &Turn<'_>, filter: &ListFilter) -> Vec<Listed> {
+pub(super) fn list(groups: &Groups, context: &Turn<'_>, filter: &ListFilter) -> Vec<Listed> {
     let passes = |names: &[ByteString], name: &str| {
-        names.is_empty() || names.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
+        names.is_empty() || names.iter().any(|requested| requested.trim().eq_ignore_ascii_case(name))
     };
-    let others = groups.foreigners().map(|(id, group)| foreign(id, groups.has_members(group, turn.now)));
+    let others = groups.foreigners().map(|(id, group)| foreign(id, groups.has_members(group, context.now)));
     let listed = groups.classics().map(listed).chain(groups.moderns().map(modern)).chain(others);
     let passes =
         |group: &Listed| passes(&filter.types, group.group_type) && passes(&filter.states, group.state);
     listed.filter(passes).collect()
 }
 
-/// Whether its members have come to terms is not known here.
+/// Lists a streams group. Its real state is unknown, so it is reported as Stable if it has members and as Empty otherwise.
 fn foreign(id: &ByteString, has_members: bool) -> Listed {
     Listed {
         group: id.clone(),
@@ -70,7 +70,7 @@ fn listed(group: &ClassicGroup) -> Listed {
     }
 }
 
-/// The first `max` groups, with as many offsets in all.
+/// Returns the progress of the first `max` groups, with at most `max` offsets in total.
 pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max: usize) -> Vec<Progress> {
     let mut room = max;
     let classic = groups.classics().map(|group| (&group.id, group.members.len(), group.generation));
@@ -92,7 +92,7 @@ pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max:
 pub(super) fn delete(
     groups: &Groups,
     offsets: &Offsets,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     ids: Vec<ByteString>,
 ) -> Vec<(ByteString, ErrorCode)> {
     let delete = |id: ByteString| {
@@ -100,12 +100,12 @@ pub(super) fn delete(
         let removed = match classic {
             None if !groups.contains(&id) => Err(ErrorCode::GroupIdNotFound),
             Some(group) if !group.is(State::Empty) => Err(ErrorCode::NonEmptyGroup),
-            _ => groups.remove_other(&id, turn.now),
+            _ => groups.remove_other(&id, context.now),
         };
         let error = match removed {
             Ok(group) => {
-                turn.out.records.extend(offsets.all_tombstones(&id).into_iter().chain(group));
-                turn.out.records.extend(classic.map(|_| GroupRecord::group_tombstone(&id)));
+                context.out.records.extend(offsets.all_tombstones(&id).into_iter().chain(group));
+                context.out.records.extend(classic.map(|_| GroupRecord::group_tombstone(&id)));
                 ErrorCode::None
             }
             Err(error) => error,

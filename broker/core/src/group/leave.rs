@@ -1,4 +1,4 @@
-//! Heartbeat and LeaveGroup: staying and going.
+//! Heartbeat and LeaveGroup for classic groups.
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
@@ -9,7 +9,7 @@ use super::request::{Caller, LeaveGroup, Left, Reply};
 use super::table::Groups;
 use super::{Ticket, Turn};
 
-pub(super) fn heartbeat(groups: &Groups, turn: &mut Turn<'_>, caller: &Caller) -> Result<(), ErrorCode> {
+pub(super) fn heartbeat(groups: &Groups, context: &mut Turn<'_>, caller: &Caller) -> Result<(), ErrorCode> {
     if caller.group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
@@ -18,44 +18,44 @@ pub(super) fn heartbeat(groups: &Groups, turn: &mut Turn<'_>, caller: &Caller) -
     if caller.generation != group.generation {
         return Err(ErrorCode::IllegalGeneration);
     }
-    group.renew_session(turn, &caller.member);
+    group.renew_session(context, &caller.member);
     if group.is(State::PreparingRebalance) { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
 }
 
-pub(super) fn leave(groups: &mut Groups, turn: &mut Turn<'_>, ticket: Ticket, request: LeaveGroup) {
+pub(super) fn leave(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket, request: LeaveGroup) {
     let mut group = groups.classic_mut(&request.group);
     let mut left = Vec::with_capacity(request.members.len());
     for (member, instance) in request.members {
         let removed = match group.as_deref_mut() {
-            Some(group) => remove(group, turn, &member, instance.as_ref()),
+            Some(group) => remove(group, context, &member, instance.as_ref()),
             None => Err(ErrorCode::UnknownMemberId),
         };
         left.push(Left { member, instance, error: removed.err().unwrap_or(ErrorCode::None) });
     }
-    let anybody_left = left.iter().any(|left| left.error == ErrorCode::None);
-    turn.reply(ticket, Reply::Leave(left));
-    if let Some(group) = group.filter(|group| anybody_left && !group.is(State::Empty)) {
-        group.rebalance_or_complete(turn);
+    let any_left = left.iter().any(|left| left.error == ErrorCode::None);
+    context.reply(call_id, Reply::Leave(left));
+    if let Some(group) = group.filter(|group| any_left && !group.is(State::Empty)) {
+        group.rebalance_or_complete(context);
     }
 }
 
 fn remove(
     group: &mut ClassicGroup,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     member: &ByteString,
     instance: Option<&ByteString>,
 ) -> Result<(), ErrorCode> {
     if member.is_empty() {
-        // An administrator removes a static member by the name it was given.
+        // An administrator removes a static member by its group instance id.
         let current = instance.and_then(|instance| group.static_member(instance)).cloned();
-        group.expel(turn, &current.ok_or(ErrorCode::UnknownMemberId)?);
+        group.expel(context, &current.ok_or(ErrorCode::UnknownMemberId)?);
         return Ok(());
     }
     if group.pending.remove(member) {
-        turn.deadlines.cancel(&Timer::Session(group.id.clone(), member.clone()));
+        context.deadlines.cancel(&Timer::Session(group.id.clone(), member.clone()));
         return Ok(());
     }
     group.validate_member(member, instance)?;
-    group.expel(turn, member);
+    group.expel(context, member);
     Ok(())
 }

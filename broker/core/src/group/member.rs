@@ -1,4 +1,4 @@
-//! A member of a classic group: what it told, what it was assigned, and the request of its that is parked.
+//! A member of a classic group: its metadata, its assignment and its pending requests.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -7,7 +7,7 @@ use milena_protocol::messages::group_records::group_metadata::MemberMetadata;
 use super::request::{DescribedMember, JoinGroup, JoinedMember, Protocol};
 use crate::machine::Ticket;
 
-/// A copy: what a group keeps outlives the request, or the read of the log, that it would be a slice of.
+/// Copies the string. Group state lives long, and a slice would keep the whole request or log buffer in memory.
 pub(super) fn owned(text: &ByteString) -> ByteString {
     ByteString::from(&**text)
 }
@@ -20,7 +20,7 @@ fn copied(protocols: Vec<Protocol>) -> Vec<Protocol> {
     protocols.into_iter().map(copy).collect()
 }
 
-/// A member. Only what [`MemberMetadata`] holds survives a change of the coordinator.
+/// A member of a classic group. Only the fields in [`MemberMetadata`] survive a coordinator change.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Member {
     pub(super) id: ByteString,
@@ -33,15 +33,15 @@ pub(super) struct Member {
     pub(super) assignment: Bytes,
     /// The JoinGroup that waits for the rebalance to complete.
     pub(super) awaiting_join: Option<Ticket>,
-    /// The SyncGroup that waits for the leader's.
+    /// The SyncGroup that waits for the leader's assignment.
     pub(super) awaiting_sync: Option<Ticket>,
-    /// It has not learned its id yet, so its JoinGroup may time out.
+    /// True until the member has received its id. Until then, its JoinGroup may time out.
     pub(super) is_new: bool,
 }
 
 impl Member {
-    /// A member that is about to join.
-    pub(super) fn joining(id: ByteString, request: JoinGroup, ticket: Ticket) -> Self {
+    /// Creates a member from its JoinGroup request.
+    pub(super) fn joining(id: ByteString, request: JoinGroup, call_id: Ticket) -> Self {
         Self {
             id,
             instance: request.instance.as_ref().map(owned),
@@ -51,18 +51,18 @@ impl Member {
             session_timeout_ms: request.session_timeout_ms,
             protocols: copied(request.protocols),
             assignment: Bytes::new(),
-            awaiting_join: Some(ticket),
+            awaiting_join: Some(call_id),
             awaiting_sync: None,
             is_new: true,
         }
     }
 
-    /// Takes over what the member supports now.
+    /// Replaces the member's supported protocols.
     pub(super) fn learn(&mut self, protocols: Vec<Protocol>) {
         self.protocols = copied(protocols);
     }
 
-    /// A static member that comes back under another id, with what `request` tells. It keeps its assignment.
+    /// Returns the replacement of this static member, with a new id and the settings from `request`. The assignment is kept.
     pub(super) fn returning(&self, id: ByteString, request: &JoinGroup) -> Self {
         Self {
             id,
@@ -76,7 +76,7 @@ impl Member {
         }
     }
 
-    /// A member as the log has it; the only protocol it is known to support is the one agreed on.
+    /// Creates a member from its record. The record contains only the protocol that the group selected.
     pub(super) fn recorded(record: &MemberMetadata, protocol: Option<&ByteString>) -> Self {
         let name = protocol.cloned().unwrap_or_default();
         Self {
@@ -97,8 +97,8 @@ impl Member {
         }
     }
 
-    /// The member as the log has it, with what only memory knows: parked requests, and the protocols that were not
-    /// agreed on.
+    /// Merges the member from the log with the state that exists only in memory: pending requests, and the protocols that were
+    /// not selected.
     pub(super) fn confirmed(self, recorded: Self, protocol: Option<&ByteString>) -> Self {
         let is_current = self.metadata(protocol) == recorded.metadata(protocol);
         Self {
@@ -110,7 +110,7 @@ impl Member {
         }
     }
 
-    /// The member for the log, with this assignment.
+    /// Returns the member's record with this assignment.
     pub(super) fn record(&self, protocol: Option<&ByteString>, assignment: Bytes) -> MemberMetadata {
         MemberMetadata {
             member_id: self.id.clone(),
@@ -124,7 +124,7 @@ impl Member {
         }
     }
 
-    /// What the member tells the leader under `protocol`; empty when it does not support it.
+    /// Returns the member's metadata for `protocol`, or empty bytes if the member does not support it.
     pub(super) fn metadata(&self, protocol: Option<&ByteString>) -> Bytes {
         let supported = self.protocols.iter().find(|supported| Some(&supported.name) == protocol);
         supported.map(|supported| supported.metadata.clone()).unwrap_or_default()
@@ -134,7 +134,7 @@ impl Member {
         self.protocols.iter().any(|supported| supported.name == protocol)
     }
 
-    /// The member's silence is excused: it waits for us.
+    /// Returns true if the member is waiting for the coordinator's response. Its session does not expire during that time.
     pub(super) fn is_parked(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
@@ -143,7 +143,7 @@ impl Member {
         self.instance.is_some()
     }
 
-    /// As the leader sees it.
+    /// Returns the member's entry in the leader's JoinGroup response.
     pub(super) fn joined(&self, protocol: Option<&ByteString>) -> JoinedMember {
         JoinedMember {
             member: self.id.clone(),
@@ -152,7 +152,8 @@ impl Member {
         }
     }
 
-    /// As administrators see it; the metadata only of a stable group.
+    /// Returns the member's entry in a DescribeGroups response. `protocol` is set only for a stable group, so the metadata is
+    /// empty otherwise.
     pub(super) fn described(&self, protocol: Option<&ByteString>) -> DescribedMember {
         DescribedMember {
             member: self.id.clone(),

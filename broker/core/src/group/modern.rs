@@ -1,14 +1,14 @@
 //! Groups whose partitions the coordinator assigns: consumer groups (KIP-848) and share groups (KIP-932).
 //!
-//! | state | while |
+//! | state | condition |
 //! |---|---|
 //! | Empty | the group has no members |
-//! | Assigning | the group epoch is ahead of the target's: members, subscriptions or topics have changed |
-//! | Reconciling | a member has not reached its target |
-//! | Stable | every member has; a share group with members is always stable |
+//! | Assigning | the group epoch is above the target epoch, because members, subscriptions or topics have changed |
+//! | Reconciling | a member has not reached its target assignment |
+//! | Stable | all members have reached their target assignments; a share group with members is always stable |
 //!
-//! A step works on a [`Draft`], a cheap copy of the group that takes each record at once. The group itself changes only by replay.
-//! Compaction may remove any part of a history, so replay accepts every record in every state.
+//! A step works on a [`Draft`], a cheap copy of the group that applies each record immediately. The group itself changes only by
+//! replay. Compaction may remove any earlier record, so replay accepts every record in every state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,12 +47,12 @@ use record::Change;
 pub use record::ModernRecord;
 use share_partitions::SharedTopics;
 
-/// A partition, by the id of its topic.
+/// A topic id and a partition index.
 pub type TopicPartition = (TopicId, PartitionIndex);
-/// Partitions in the order of their topics.
+/// A set of partitions, sorted by topic.
 pub type Partitions = BTreeSet<TopicPartition>;
 
-/// The two types of these groups.
+/// The type of a modern group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ModernType {
     /// Each partition has one owner.
@@ -71,7 +71,7 @@ impl ModernType {
     }
 }
 
-/// A member: what it asked for, and what it has.
+/// A member's subscription and current assignment.
 #[derive(Debug, Clone, PartialEq)]
 struct Member {
     subscription: Arc<Subscription>,
@@ -93,7 +93,7 @@ impl Default for Member {
 }
 
 impl Member {
-    /// Set if the member speaks the classic protocol.
+    /// Returns the classic metadata if the member uses the classic protocol.
     fn classic(&self) -> Option<&ClassicMemberMetadata> {
         self.subscription.classic_member_metadata.as_ref()
     }
@@ -103,41 +103,42 @@ impl Member {
     }
 }
 
-/// What the coordinator notes about a group beside its log. The next coordinator begins without it.
+/// The state of a group that exists only in memory. A new coordinator starts with the defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Notes {
-    /// The version of the topics, and the group epoch, at which nothing was left to do.
+    /// The metadata offset and group epoch of the last check that found nothing to update.
     checked: Option<(Offset, i32)>,
-    /// Until then a caller is resolving the group's regular expressions.
+    /// Until this time, a request handler is resolving the group's regular expressions.
     resolving_until: Timestamp,
-    /// The state epoch of the last attempt to initialize share partitions, while it runs.
+    /// The state epoch of the running attempt to initialize share partitions.
     attempt: Option<i32>,
     next_attempt_at: Timestamp,
-    /// The earliest end of a session at the last look, and whether it was less than a heartbeat interval away then.
+    /// The earliest session expiry at the last check, and whether it was less than a heartbeat interval away at that time.
     first_expiry: (Timestamp, bool),
 }
 
-/// A group.
+/// A consumer group or share group.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ModernGroup {
     pub(super) id: ByteString,
     pub(super) kind: ModernType,
     pub(super) epoch: i32,
-    /// Of the subscribed topics when the epoch began (KIP-1101).
+    /// The hash of the subscribed topics' metadata at the start of the epoch (KIP-1101).
     metadata_hash: i64,
-    /// The log has the record that Kafka 4.0 wrote in place of the hash.
+    /// True if the log has the partition metadata record that Kafka 4.0 wrote instead of the hash.
     has_old_metadata: bool,
     target_epoch: i32,
-    /// When the target was computed; 0 for never.
+    /// The time at which the target assignment was computed, or 0 if it never was.
     assigned_at: Timestamp,
     members: OrdMap<ByteString, Member>,
     targets: OrdMap<ByteString, Arc<Partitions>>,
-    /// The topics of each regular expression.
+    /// The topics that match each regular expression.
     patterns: OrdMap<ByteString, Arc<Matches>>,
     shared: Arc<SharedTopics>,
     /// Member id by group instance id.
     instances: OrdMap<ByteString, ByteString>,
-    /// How many members hold a partition. In a consumer group only the replay of a compacted log counts above one.
+    /// The number of members that hold each partition. In a consumer group, it exceeds one only while a compacted log is
+    /// replayed.
     holders: OrdMap<TopicPartition, u32>,
 }
 
@@ -168,7 +169,7 @@ impl ModernGroup {
         self.members.is_empty()
     }
 
-    /// Kafka's name of the state.
+    /// Returns Kafka's name for the group's state.
     pub(super) fn state(&self) -> &'static str {
         match () {
             () if self.is_empty() => "Empty",
@@ -187,7 +188,7 @@ impl ModernGroup {
         self.members.get(id).ok_or_else(|| Refusal::new(ErrorCode::UnknownMemberId, message()))
     }
 
-    /// The member that a request comes from.
+    /// Returns the member that sent a request, after validating its instance id.
     fn caller(&self, id: &ByteString, instance: Option<&ByteString>) -> Result<&Member, Refusal> {
         let Some(instance) = instance else { return self.member(id) };
         match self.instances.get(instance) {
@@ -206,19 +207,19 @@ impl ModernGroup {
         self.targets.get(member).cloned().unwrap_or_default()
     }
 
-    /// The topics of a member, by name and by regular expression. A topic may come twice.
+    /// Returns the topics that a member subscribes to by name or by regular expression. A topic may appear twice.
     fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a ByteString> {
         let matched = member.pattern().and_then(|pattern| self.patterns.get(pattern));
         let names = member.subscription.subscribed_topic_names.iter();
         names.chain(matched.into_iter().flat_map(|matches| &matches.topics))
     }
 
-    /// The topics of all members.
+    /// Returns the topics that any member subscribes to.
     pub(super) fn topics(&self) -> BTreeSet<&ByteString> {
         self.members.values().flat_map(|member| self.topics_of(member)).collect()
     }
 
-    /// Removes every record of the group, in the order in which Kafka replays that.
+    /// Returns tombstones for all records of the group, in the order that Kafka's replay expects.
     pub(super) fn tombstones(&self) -> Vec<GroupRecord> {
         let members = || self.members.keys().cloned();
         let mut changes: Vec<_> = members().map(|id| Change::Current(id, None)).collect();
@@ -238,7 +239,7 @@ impl ModernGroup {
         GroupRecord::Modern(ModernRecord { kind: self.kind, group: self.id.clone(), change })
     }
 
-    /// Takes in a record. True when the record removes the group.
+    /// Applies a record. Returns true if the record removes the group.
     pub(super) fn replay(&mut self, record: &ModernRecord) -> bool {
         self.apply(&record.change);
         record.change == Change::Epoch(None)
@@ -295,7 +296,7 @@ fn put<V: Clone>(map: &mut OrdMap<ByteString, V>, key: &ByteString, value: Optio
     };
 }
 
-/// Partitions as messages list them: the id of each topic with its indexes.
+/// Groups partitions by topic id, as in protocol messages.
 pub fn by_topic(
     partitions: impl IntoIterator<Item = TopicPartition>,
 ) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
@@ -306,7 +307,7 @@ pub fn by_topic(
     topics.into_iter()
 }
 
-/// The partitions of one entry of such a list.
+/// Returns the partitions of `topic` with these indexes.
 pub fn of_topic(topic: Uuid, indexes: &[i32]) -> impl Iterator<Item = TopicPartition> {
     indexes.iter().map(move |index| (TopicId(topic), PartitionIndex(*index)))
 }

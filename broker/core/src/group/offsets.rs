@@ -1,4 +1,4 @@
-//! Committed offsets: by group, topic and partition; what may be committed and deleted; what is read back.
+//! Committed offsets by group, topic and partition, and the handling of offset commits, fetches and deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,17 +19,17 @@ use super::request::{
 use super::settings::{GROUPS_MAX, NAME_BYTES_MAX};
 use super::table::Groups;
 
-/// An offset as the log has it.
+/// A committed offset as stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Committed {
     pub(super) offset: Offset,
     leader_epoch: LeaderEpoch,
     metadata: ByteString,
     pub(super) committed_at: Timestamp,
-    /// Only where the client asked for a retention of its own.
+    /// Set only if the client requested a custom retention time.
     pub(super) expires_at: Option<Timestamp>,
     topic_id: TopicId,
-    /// Grows with every record.
+    /// The sequence number of the record. A later record has a higher number.
     order: u64,
 }
 
@@ -52,13 +52,13 @@ type ByTopic = BTreeMap<ByteString, ByPartition>;
 /// Group, topic and partition.
 type Key = (ByteString, ByteString, i32);
 
-/// Every committed offset.
+/// All committed offsets.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Offsets {
     groups: BTreeMap<ByteString, ByTopic>,
-    /// Those of open transactions, by producer.
+    /// The offsets of open transactions, by producer.
     pending: BTreeMap<ProducerId, BTreeMap<Key, Committed>>,
-    /// Records so far.
+    /// The number of offset records applied so far.
     order: u64,
 }
 
@@ -69,7 +69,7 @@ impl Offsets {
         self.set(key, Committed { order: self.order, ..Committed::from(value) });
     }
 
-    /// What comes later counts, whenever the transaction ends.
+    /// Discards pending transactional offsets for `key`. The later record wins, no matter when the transaction ends.
     fn void_pending(&mut self, key: &OffsetCommitKey) {
         if self.pending.is_empty() {
             return;
@@ -81,7 +81,7 @@ impl Offsets {
         });
     }
 
-    /// Notes an offset of an open transaction.
+    /// Stores an offset of an open transaction.
     pub(super) fn put_pending(
         &mut self,
         producer: ProducerId,
@@ -94,7 +94,8 @@ impl Offsets {
         self.pending.entry(producer).or_default().insert(key, committed);
     }
 
-    /// The transaction of a producer has ended. Of two transactions the later record counts, not the later end.
+    /// Commits or aborts a producer's pending offsets. If two transactions write the same key, the later record wins, not the
+    /// later commit.
     pub(super) fn end(&mut self, producer: ProducerId, is_commit: bool) {
         let pending = self.pending.remove(&producer).unwrap_or_default();
         for ((group, topic, partition), committed) in pending.into_iter().filter(|_| is_commit) {
@@ -115,7 +116,7 @@ impl Offsets {
         self.pending.values().any(|offsets| offsets.contains_key(&key))
     }
 
-    /// Groups that an open transaction may still give offsets to.
+    /// Returns the groups that have offsets in an open transaction.
     pub(super) fn pending_groups(&self) -> BTreeSet<&ByteString> {
         self.pending_keys().map(|(group, ..)| group).collect()
     }
@@ -145,7 +146,7 @@ impl Offsets {
         }
     }
 
-    /// The offsets of a group.
+    /// Returns the committed offsets of a group.
     pub(super) fn of_group(
         &self,
         group: &ByteString,
@@ -156,10 +157,10 @@ impl Offsets {
         })
     }
 
-    /// Tombstones for the offsets in deleted topics. A topic created again under the same name keeps its own, including
-    /// pending ones: a tombstone would remove those too.
+    /// Returns tombstones for the offsets of deleted topics. Skips partitions with a committed or pending offset for a recreated
+    /// topic of the same name, because a tombstone would remove that offset too.
     pub(super) fn of_deleted(&self, deleted: &[(ByteString, TopicId)]) -> Vec<GroupRecord> {
-        let (mut removed, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        let (mut removed, mut retained) = (BTreeSet::new(), BTreeSet::new());
         let ids: BTreeSet<TopicId> = deleted.iter().map(|(_, id)| *id).collect();
         for (topic, _) in deleted {
             let committed = self.groups.iter().flat_map(|(group, topics)| {
@@ -170,16 +171,16 @@ impl Offsets {
             let pending = pending.map(|(key, offset)| (&key.0, key.2, offset));
             for (group, partition, offset) in committed.chain(pending) {
                 let is_deleted = offset.topic_id.is_zero() || ids.contains(&offset.topic_id);
-                let keys = if is_deleted { &mut removed } else { &mut kept };
+                let keys = if is_deleted { &mut removed } else { &mut retained };
                 keys.insert((group, topic, partition));
             }
         }
-        let keys = removed.difference(&kept);
+        let keys = removed.difference(&retained);
         keys.map(|&(group, topic, partition)| GroupRecord::offset_tombstone(group, topic, partition))
             .collect()
     }
 
-    /// Tombstones for everything that a group has or may get.
+    /// Returns tombstones for all committed and pending offsets of a group.
     pub(super) fn all_tombstones(&self, group: &ByteString) -> Vec<GroupRecord> {
         let committed = self.of_group(group).map(|(topic, partition, _)| (topic, partition));
         let pending = self.pending_keys().filter(|(of, ..)| of == group);
@@ -190,20 +191,20 @@ impl Offsets {
             .collect()
     }
 
-    /// Writes tombstones for offsets that no member needs, one for each that there is.
+    /// Handles OffsetDelete. Writes a tombstone for each requested offset that exists, unless a member subscribes to its topic.
     pub(super) fn delete(
         &self,
         groups: &Groups,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         request: DeleteOffsets,
     ) -> Result<Vec<DeletedOffsets>, ErrorCode> {
-        groups.check_offset_delete(&request.group, turn.now)?;
+        groups.check_offset_delete(&request.group, context.now)?;
         let group = groups.classic(&request.group);
         let modern = groups.modern(&request.group);
         if !groups.contains(&request.group) || modern.is_some_and(|group| group.kind == ModernType::Share) {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        // What others than consumers subscribe to is not known here.
+        // The coordinator can read the subscriptions only of groups that use the consumer protocol.
         if group.is_some_and(|group| !group.is(State::Empty) && !group.is_consumer()) {
             return Err(ErrorCode::NonEmptyGroup);
         }
@@ -214,7 +215,7 @@ impl Offsets {
                 if subscribed.contains(&topic) || group.is_some_and(|group| group.is_subscribed(&topic)) {
                     ErrorCode::GroupSubscribedToTopic
                 } else {
-                    turn.out.records.extend(self.tombstones(&request.group, &topic, &indexes));
+                    context.out.records.extend(self.tombstones(&request.group, &topic, &indexes));
                     ErrorCode::None
                 };
             results.push((topic, indexes, error));
@@ -237,7 +238,7 @@ impl Offsets {
         known.map(|index| GroupRecord::offset_tombstone(group, topic, index)).collect()
     }
 
-    /// The offsets for a client. Those of an earlier topic of the same name are left out, even without a tombstone.
+    /// Handles OffsetFetch. Offsets of an earlier topic with the same name are omitted, even if they have no tombstone.
     pub(super) fn fetch(
         &self,
         groups: &Groups,
@@ -247,9 +248,9 @@ impl Offsets {
         if let Some((group, caller)) = groups.consumer(&request.group).zip(request.caller.as_ref()) {
             group.check_fetch(caller)?;
         }
-        let is_asked = |key: &&Key| request.requires_stable && key.0 == request.group;
+        let must_be_stable = |key: &&Key| request.requires_stable && key.0 == request.group;
         let unstable =
-            self.pending_keys().filter(is_asked).map(|(_, topic, partition)| (topic.clone(), *partition));
+            self.pending_keys().filter(must_be_stable).map(|(_, topic, partition)| (topic.clone(), *partition));
         let unstable: BTreeSet<(ByteString, i32)> = unstable.collect();
         let mut found = self.find(metadata, request);
         for topic in found.iter_mut().filter(|_| !unstable.is_empty()) {
@@ -264,7 +265,7 @@ impl Offsets {
 
     fn find(&self, metadata: &Topics, request: FetchOffsets) -> Vec<TopicOffsets> {
         let topics = self.groups.get(&request.group);
-        let Some(asked) = request.topics else {
+        let Some(requested) = request.topics else {
             let all = topics.into_iter().flatten();
             let all = all.map(|(name, partitions)| all_of(name, metadata.id_of(name), partitions));
             return all.filter(|topic| !topic.partitions.is_empty()).collect();
@@ -278,11 +279,12 @@ impl Offsets {
             };
             TopicOffsets { partitions: indexes.into_iter().map(partition).collect(), name, id }
         };
-        asked.into_iter().map(look_up).collect()
+        requested.into_iter().map(look_up).collect()
     }
 }
 
-/// Whether an offset can belong to the topic with this id. Offsets that were stored without an id belong to any.
+/// Returns true if the offset can belong to the topic with this id. An offset that was stored without a topic id matches any
+/// topic.
 pub(super) fn is_of(committed: &Committed, topic: TopicId) -> bool {
     committed.topic_id.is_zero() || topic.is_zero() || committed.topic_id == topic
 }
@@ -312,24 +314,24 @@ fn shown(index: PartitionIndex, committed: Option<&Committed>) -> PartitionOffse
     }
 }
 
-/// Writes what may be committed. A commit of a live member is a sign of life.
+/// Validates a commit and writes its offsets. A commit from a member also renews its session.
 pub(super) fn commit(
     groups: &Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     request: CommitOffsets,
 ) -> Result<Vec<TopicErrors>, ErrorCode> {
     if request.caller.group.len() > NAME_BYTES_MAX {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let is_anybody = request.transaction.is_some() && is_nobody(&request);
-    if !is_anybody {
-        groups.check_commit(&request.caller.group, request.caller.generation, turn.now)?;
+    let is_anonymous = request.transaction.is_some() && is_nobody(&request);
+    if !is_anonymous {
+        groups.check_commit(&request.caller.group, request.caller.generation, context.now)?;
     }
     let modern = groups.modern(&request.caller.group);
-    modern.map_or(Ok(()), |group| group.check_commit(&request, is_anybody))?;
+    modern.map_or(Ok(()), |group| group.check_commit(&request, is_anonymous))?;
     match groups.classic(&request.caller.group) {
         None if modern.is_some() => {}
-        Some(_) if is_anybody => {}
+        Some(_) if is_anonymous => {}
         Some(group) if request.transaction.is_some() => {
             let is_outside = request.caller.generation < 0 && group.is(State::Empty);
             if !is_outside {
@@ -339,7 +341,7 @@ pub(super) fn commit(
         Some(group) => {
             validate(group, &request)?;
             if !group.is(State::CompletingRebalance) {
-                group.renew_session(turn, &request.caller.member);
+                group.renew_session(context, &request.caller.member);
             }
         }
         None if request.caller.generation >= 0 => {
@@ -351,21 +353,23 @@ pub(super) fn commit(
     }
     let expires_at = match request.retention_time_ms {
         -1 => Timestamp::NONE,
-        retention_ms => turn.now.plus_ms(retention_ms),
+        retention_ms => context.now.plus_ms(retention_ms),
     };
     let (topics, transaction) = (request.topics.iter(), request.transaction);
     Ok(topics
-        .map(|topic| commit_topic(turn, &request.caller.group, topic, (expires_at, transaction)))
+        .map(|topic| commit_topic(context, &request.caller.group, topic, (expires_at, transaction)))
         .collect())
 }
 
-/// Whether the caller names neither a member nor a generation. A transaction may be one of a producer that is no member.
+/// Returns true if the request has no member id, instance id or generation. A transactional producer does not have to be a group
+/// member.
 fn is_nobody(request: &CommitOffsets) -> bool {
     let caller = &request.caller;
     caller.generation < 0 && caller.member.is_empty() && caller.instance.is_none()
 }
 
-/// Without a generation only an empty group may be written to: administrators and consumers without a group do that.
+/// Validates a commit to a classic group. A commit without a generation, as sent by administrators and standalone consumers, is
+/// allowed only if the group is empty.
 fn validate(group: &ClassicGroup, request: &CommitOffsets) -> Result<(), ErrorCode> {
     let caller = &request.caller;
     if caller.generation < 0 && group.is(State::Empty) {
@@ -385,21 +389,21 @@ fn validate_generation(group: &ClassicGroup, request: &CommitOffsets) -> Result<
 }
 
 fn commit_topic(
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     group: &ByteString,
     topic: &TopicCommit,
     (expires_at, transaction): (Timestamp, Option<TransactionPart>),
 ) -> TopicErrors {
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
-        if is_too_large(partition.metadata.as_ref(), turn.settings.offset_metadata_max_bytes) {
+        if is_too_large(partition.metadata.as_ref(), context.settings.offset_metadata_max_bytes) {
             partitions.push((partition.index, ErrorCode::OffsetMetadataTooLarge));
             continue;
         }
         let key =
             OffsetCommitKey { group: group.clone(), topic: topic.name.clone(), partition: partition.index.0 };
-        let value = value(partition, topic.id, turn.now, expires_at);
-        turn.out.records.push(match transaction {
+        let value = value(partition, topic.id, context.now, expires_at);
+        context.out.records.push(match transaction {
             Some(TransactionPart { producer, epoch, guard }) => {
                 GroupRecord::Pending { producer, epoch, guard, key, value }
             }
@@ -426,7 +430,7 @@ fn value(
     }
 }
 
-/// The limit counts UTF-16 units, as Kafka does in spite of the key's name.
+/// Checks `offset.metadata.max.bytes`. Despite the key's name, the limit counts UTF-16 code units, as in Kafka.
 fn is_too_large(metadata: Option<&ByteString>, max: usize) -> bool {
     metadata.is_some_and(|metadata| {
         metadata.len() > NAME_BYTES_MAX || metadata.len() > max && metadata.encode_utf16().count() > max

@@ -1,4 +1,5 @@
-//! Regular expressions in the syntax of RE2/J, which clients subscribe with, for the `regex` crate. Both match in linear time.
+//! Translates subscription patterns from RE2/J syntax, which clients use, to the syntax of the `regex` crate. Both engines match
+//! in linear time.
 //!
 //! Only RE2/J has `\Q..\E` and a literal `{`. Only `regex` has operators and classes inside classes, `\<`, `\>`, `\u` and the flags
 //! `x`, `R` and `u`.
@@ -7,17 +8,19 @@ use regex::{Regex, RegexBuilder};
 
 /// RE2's limit on a counted repetition.
 const REPETITIONS_MAX: u32 = 1_000;
-/// The size of a compiled expression.
+/// The maximum size of a compiled expression.
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Uses of `\p`, `\P`, `\W` and `\D`. The parser expands each into kilobytes before [`COMPILED_BYTES_MAX`] applies.
+/// The maximum number of `\p`, `\P`, `\W` and `\D` classes. The parser expands each into kilobytes before [`COMPILED_BYTES_MAX`]
+/// applies.
 const UNICODE_CLASSES_MAX: usize = 256;
-/// Those and classes in brackets, with the flag `i`. The parser then visits up to a million code points for each.
+/// The maximum number of Unicode and bracketed classes if the flag `i` is used. The parser then visits up to a million code
+/// points for each class.
 const FOLDED_CLASSES_MAX: usize = 16;
 
 /// Compiles an expression that must match a whole name.
 ///
 /// # Errors
-/// The reason why it is no expression.
+/// Returns the reason if the pattern is invalid.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
     let build = |pattern: &str| {
         let built = RegexBuilder::new(pattern).octal(true).size_limit(COMPILED_BYTES_MAX).build();
@@ -32,7 +35,7 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
     {
         return Err("too many character classes".to_owned());
     }
-    // Alone first: between the anchors `a)(b` would be an expression.
+    // Compile the pattern alone first. Inside the anchoring group, the invalid pattern `a)(b` would be accepted.
     build(&translated)?;
     build(&format!(r"\A(?:{translated})\z"))
 }
@@ -66,9 +69,9 @@ fn translate(pattern: &str) -> Result<String, &'static str> {
         if copied_bytes == 0 {
             out.push('\\');
         }
-        let (copied, behind) = rest.split_at(copied_bytes.max(1));
+        let (copied, remainder) = rest.split_at(copied_bytes.max(1));
         out.push_str(copied);
-        rest = behind;
+        rest = remainder;
     }
     Ok(out)
 }
@@ -79,9 +82,9 @@ fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, &'static str> 
     let mut rest = &text[letter.len_utf8()..];
     match letter {
         'Q' => {
-            let (quoted, behind) = rest.split_once(r"\E").unwrap_or((rest, ""));
+            let (quoted, remainder) = rest.split_once(r"\E").unwrap_or((rest, ""));
             out.push_str(&regex::escape(quoted));
-            rest = behind;
+            rest = remainder;
         }
         'u' | 'U' => return Err("invalid escape sequence"),
         '1'..='7' if !rest.starts_with(|digit: char| digit.is_digit(8)) => {
@@ -92,21 +95,22 @@ fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, &'static str> 
         'w' => out.push_str("[[:word:]]"),
         'd' => out.push_str("[0-9]"),
         'p' | 'P' | 'x' if rest.starts_with('{') => {
-            let (name, behind) = rest.split_once('}').ok_or("invalid escape sequence")?;
+            let (name, remainder) = rest.split_once('}').ok_or("invalid escape sequence")?;
             out.push_str(&format!("\\{letter}{name}}}"));
-            rest = behind;
+            rest = remainder;
         }
         _ => out.extend(['\\', letter]),
     }
     Ok(rest)
 }
 
-/// The length of `{2}`, `{2,}` or `{2,5}` by what follows the brace; 0 where the brace is a letter.
+/// Returns the length of a repetition such as `{2}`, `{2,}` or `{2,5}`, or 0 if the brace is a literal. `text` starts after the
+/// brace.
 fn repetition(text: &str) -> Result<usize, &'static str> {
-    let (inside, behind) =
+    let (inside, remainder) =
         text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
     let (min, max) = inside.split_once(',').unwrap_or((inside, ""));
-    if !behind.starts_with('}') || min.is_empty() || max.contains(',') {
+    if !remainder.starts_with('}') || min.is_empty() || max.contains(',') {
         return Ok(0);
     }
     let is_allowed =
@@ -118,7 +122,7 @@ fn has_unknown_flag(group: &str) -> bool {
     flags(group).any(|flag| "xRu".contains(flag))
 }
 
-/// The flags at the start of a group, after its parenthesis.
+/// Returns the inline flags of a group. `group` starts after the opening parenthesis.
 fn flags(group: &str) -> impl Iterator<Item = char> {
     let flags = group.strip_prefix('?').unwrap_or_default().chars();
     flags.take_while(|flag| flag.is_ascii_alphabetic() || *flag == '-')

@@ -1,4 +1,4 @@
-//! The steps of a rebalance: prepare, complete the join phase, hand out the assignment, count a session anew.
+//! The steps of a classic rebalance: preparing, completing the join phase, distributing assignments and renewing sessions.
 
 use milena_protocol::ErrorCode;
 
@@ -10,10 +10,10 @@ use super::settings::{EMPTY_GENERATION_RETRY_MS, NEW_MEMBER_JOIN_TIMEOUT_MS};
 use super::{Ticket, Turn};
 
 impl ClassicGroup {
-    /// Adds a member and lets the group take it in.
+    /// Adds a member and starts or continues a rebalance.
     pub(super) fn admit(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         member: Member,
         protocol_type: bytestring::ByteString,
     ) {
@@ -22,165 +22,168 @@ impl ClassicGroup {
             initial.member_added = true;
         }
         self.add(member, protocol_type);
-        turn.deadlines.set(Timer::Session(self.id.clone(), id), turn.after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS));
-        self.rebalance_or_complete(turn);
+        context.deadlines.set(Timer::Session(self.id.clone(), id), context.after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS));
+        self.rebalance_or_complete(context);
     }
 
-    /// Takes what a member tells anew, parks its request and lets the group rebalance.
-    pub(super) fn rejoin(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: JoinGroup) {
+    /// Updates a member from its new JoinGroup, keeps the request pending, and starts or continues a rebalance.
+    pub(super) fn rejoin(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: JoinGroup) {
         if let Some(member) = self.members.get_mut(&request.member) {
             member.learn(request.protocols);
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
             member.session_timeout_ms = request.session_timeout_ms;
-            if let Some(superseded) = member.awaiting_join.replace(ticket) {
-                refuse_join(turn, superseded, ErrorCode::RebalanceInProgress, member.id.clone());
+            if let Some(superseded) = member.awaiting_join.replace(call_id) {
+                refuse_join(context, superseded, ErrorCode::RebalanceInProgress, member.id.clone());
             }
         }
-        self.rebalance_or_complete(turn);
+        self.rebalance_or_complete(context);
     }
 
-    /// Begins a rebalance, or ends the one that goes on if nobody is missing.
-    pub(super) fn rebalance_or_complete(&mut self, turn: &mut Turn<'_>) {
+    /// Starts a rebalance, or completes the join phase of the running one if all members have joined.
+    pub(super) fn rebalance_or_complete(&mut self, context: &mut Turn<'_>) {
         if self.is(State::PreparingRebalance) {
-            self.complete_if_all_joined(turn);
+            self.complete_if_all_joined(context);
         } else {
-            self.prepare_rebalance(turn);
+            self.prepare_rebalance(context);
         }
     }
 
-    /// Begins a rebalance: members that wait for their assignment are told to join again.
-    pub(super) fn prepare_rebalance(&mut self, turn: &mut Turn<'_>) {
+    /// Starts a rebalance. Members that are waiting for their assignment get an error and must rejoin.
+    pub(super) fn prepare_rebalance(&mut self, context: &mut Turn<'_>) {
         if self.is(State::CompletingRebalance) {
-            self.refuse_syncs(turn);
+            self.refuse_syncs(context);
         }
         self.pending_sync.clear();
-        turn.deadlines.cancel(&Timer::Sync(self.id.clone()));
+        context.deadlines.cancel(&Timer::Sync(self.id.clone()));
         let was_empty = self.is(State::Empty);
-        self.enter(State::PreparingRebalance, turn.now);
+        self.enter(State::PreparingRebalance, context.now);
         if was_empty {
-            self.delay_initial(turn);
+            self.delay_initial(context);
         } else if self.all_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         } else {
-            self.wait_for_joins(turn);
+            self.wait_for_joins(context);
         }
     }
 
-    /// The group is new: give its members time to arrive together.
-    fn delay_initial(&mut self, turn: &mut Turn<'_>) {
-        let delay_ms = turn.settings.initial_delay_ms();
+    /// Delays the first rebalance of an empty group, so that more members can join it.
+    fn delay_initial(&mut self, context: &mut Turn<'_>) {
+        let delay_ms = context.settings.initial_delay_ms();
         let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
         self.initial = Some(InitialDelay { delay_ms, remaining_ms, member_added: false });
-        turn.deadlines.set(Timer::Join(self.id.clone()), turn.after_ms(delay_ms));
+        context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(delay_ms));
     }
 
-    fn wait_for_joins(&self, turn: &mut Turn<'_>) {
-        turn.deadlines.set(Timer::Join(self.id.clone()), turn.after_ms(self.rebalance_timeout_ms()));
+    fn wait_for_joins(&self, context: &mut Turn<'_>) {
+        context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(self.rebalance_timeout_ms()));
     }
 
-    /// The initial delay is over: extend it if members arrived meanwhile, else go on with those there are.
-    pub(super) fn end_initial_delay(&mut self, turn: &mut Turn<'_>, initial: InitialDelay) {
+    /// Handles the end of the initial delay. Extends the delay if members joined during it, and otherwise completes the join
+    /// phase.
+    pub(super) fn end_initial_delay(&mut self, context: &mut Turn<'_>, initial: InitialDelay) {
         if !initial.member_added || initial.remaining_ms == 0 {
-            return self.complete_join(turn);
+            return self.complete_join(context);
         }
-        let delay_ms = turn.settings.initial_delay_ms().min(initial.remaining_ms);
+        let delay_ms = context.settings.initial_delay_ms().min(initial.remaining_ms);
         let remaining_ms = (initial.remaining_ms - initial.delay_ms).max(0);
         self.initial = Some(InitialDelay { delay_ms, remaining_ms, member_added: false });
-        turn.deadlines.set(Timer::Join(self.id.clone()), turn.after_ms(delay_ms));
+        context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(delay_ms));
     }
 
-    /// Ends the join phase unless somebody is missing or the group's initial delay runs.
-    pub(super) fn complete_if_all_joined(&mut self, turn: &mut Turn<'_>) {
+    /// Completes the join phase if all members have joined and the initial delay is not running.
+    pub(super) fn complete_if_all_joined(&mut self, context: &mut Turn<'_>) {
         if self.is(State::PreparingRebalance) && self.initial.is_none() && self.all_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         }
     }
 
-    /// Ends the join phase with those that joined. Static members stay for as long as their session lasts.
-    pub(super) fn complete_join(&mut self, turn: &mut Turn<'_>) {
-        turn.deadlines.cancel(&Timer::Join(self.id.clone()));
+    /// Completes the join phase. Dynamic members that have not joined are removed. Static members stay until their session
+    /// expires.
+    pub(super) fn complete_join(&mut self, context: &mut Turn<'_>) {
+        context.deadlines.cancel(&Timer::Join(self.id.clone()));
         let missing = |member: &&Member| member.awaiting_join.is_none() && !member.is_static();
         let missing: Vec<_> = self.members.values().filter(missing).map(|member| member.id.clone()).collect();
         for id in missing {
             self.remove(&id);
-            turn.deadlines.cancel(&Timer::Session(self.id.clone(), id));
+            context.deadlines.cancel(&Timer::Session(self.id.clone(), id));
         }
         if self.members.is_empty() {
-            self.write_empty_generation(turn);
+            self.write_empty_generation(context);
         } else if self.elect_joined_leader() {
-            self.begin_generation(turn);
+            self.begin_generation(context);
         } else {
-            self.wait_for_joins(turn);
+            self.wait_for_joins(context);
         }
     }
 
-    /// The group becomes empty when the record is replayed; until then the timer keeps the intention alive.
-    fn write_empty_generation(&mut self, turn: &mut Turn<'_>) {
-        turn.out.records.push(self.empty_record(self.generation.saturating_add(1), turn.now));
-        turn.deadlines.set(Timer::Join(self.id.clone()), turn.now.plus_ms(EMPTY_GENERATION_RETRY_MS));
+    /// Writes the record of an empty generation. The group becomes empty when the record is replayed. The timer retries the write
+    /// until then.
+    fn write_empty_generation(&mut self, context: &mut Turn<'_>) {
+        context.out.records.push(self.empty_record(self.generation.saturating_add(1), context.now));
+        context.deadlines.set(Timer::Join(self.id.clone()), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));
     }
 
-    fn begin_generation(&mut self, turn: &mut Turn<'_>) {
+    fn begin_generation(&mut self, context: &mut Turn<'_>) {
         self.generation = self.generation.saturating_add(1);
         self.protocol = Self::vote(self.members.values());
         self.learn_subscriptions();
         self.initial = None;
-        self.enter(State::CompletingRebalance, turn.now);
+        self.enter(State::CompletingRebalance, context.now);
         self.pending_sync = self.members.keys().cloned().collect();
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in ids {
             let joined = self.joined(&id);
             let Some(member) = self.members.get_mut(&id) else { continue };
             member.is_new = false;
-            if let Some(ticket) = member.awaiting_join.take() {
-                turn.reply(ticket, Reply::Join(Ok(joined)));
+            if let Some(call_id) = member.awaiting_join.take() {
+                context.reply(call_id, Reply::Join(Ok(joined)));
             }
-            self.renew_session(turn, &id);
+            self.renew_session(context, &id);
         }
-        turn.deadlines.set(Timer::Sync(self.id.clone()), turn.after_ms(self.rebalance_timeout_ms()));
+        context.deadlines.set(Timer::Sync(self.id.clone()), context.after_ms(self.rebalance_timeout_ms()));
     }
 
-    fn refuse_syncs(&mut self, turn: &mut Turn<'_>) {
-        let mut answered = Vec::new();
+    fn refuse_syncs(&mut self, context: &mut Turn<'_>) {
+        let mut responded = Vec::new();
         for member in self.members.values_mut() {
             member.assignment.clear();
-            if let Some(ticket) = member.awaiting_sync.take() {
-                turn.reply(ticket, Reply::Sync(Err(ErrorCode::RebalanceInProgress)));
-                answered.push(member.id.clone());
+            if let Some(call_id) = member.awaiting_sync.take() {
+                context.reply(call_id, Reply::Sync(Err(ErrorCode::RebalanceInProgress)));
+                responded.push(member.id.clone());
             }
         }
-        for id in answered {
-            self.renew_session(turn, &id);
+        for id in responded {
+            self.renew_session(context, &id);
         }
     }
 
-    /// The member was heard of.
-    pub(super) fn renew_session(&self, turn: &mut Turn<'_>, id: &str) {
+    /// Restarts the member's session timer.
+    pub(super) fn renew_session(&self, context: &mut Turn<'_>, id: &str) {
         if let Some(member) = self.members.get(id) {
             let timer = Timer::Session(self.id.clone(), member.id.clone());
-            turn.deadlines.set(timer, turn.after_ms(member.session_timeout_ms));
+            context.deadlines.set(timer, context.after_ms(member.session_timeout_ms));
         }
     }
 
-    /// Removes a member for good; a parked JoinGroup learns that it must start over.
-    pub(super) fn expel(&mut self, turn: &mut Turn<'_>, id: &str) {
+    /// Removes a member. Its pending requests fail with UNKNOWN_MEMBER_ID, so the client must join as a new member.
+    pub(super) fn expel(&mut self, context: &mut Turn<'_>, id: &str) {
         let Some(member) = self.remove(id) else { return };
-        if let Some(ticket) = member.awaiting_join {
-            refuse_join(turn, ticket, ErrorCode::UnknownMemberId, bytestring::ByteString::new());
+        if let Some(call_id) = member.awaiting_join {
+            refuse_join(context, call_id, ErrorCode::UnknownMemberId, bytestring::ByteString::new());
         }
-        if let Some(ticket) = member.awaiting_sync {
-            turn.reply(ticket, Reply::Sync(Err(ErrorCode::UnknownMemberId)));
+        if let Some(call_id) = member.awaiting_sync {
+            context.reply(call_id, Reply::Sync(Err(ErrorCode::UnknownMemberId)));
         }
-        turn.deadlines.cancel(&Timer::Session(self.id.clone(), member.id));
+        context.deadlines.cancel(&Timer::Session(self.id.clone(), member.id));
     }
 }
 
-/// Answers a JoinGroup with an error.
+/// Responds to a JoinGroup with an error.
 pub(super) fn refuse_join(
-    turn: &mut Turn<'_>,
-    ticket: Ticket,
+    context: &mut Turn<'_>,
+    call_id: Ticket,
     error: ErrorCode,
     member: bytestring::ByteString,
 ) {
-    turn.reply(ticket, Reply::Join(Err(JoinRefused { error, member })));
+    context.reply(call_id, Reply::Join(Err(JoinRefused { error, member })));
 }

@@ -1,9 +1,9 @@
 //! The records of `__consumer_offsets` that this coordinator reads and writes.
 //!
-//! A key starts with two bytes that tell its kind, a value with two bytes of version; no value is a tombstone. Kinds 0
-//! and 1 are offsets (0 has not been written since Kafka 0.9), kind 2 is a classic group. Kinds 3 to 16 are in `modern/record.rs`.
-//! Kinds 17 to 23 belong to streams groups: their keys are kept, their values are left alone. Source: Kafka's `common/message`
-//! schemas of the group coordinator.
+//! A key starts with a two-byte record type, and a value with a two-byte version. A null value is a tombstone. Types 0 and 1 are
+//! offsets (0 has not been written since Kafka 0.9), and type 2 is a classic group. Types 3 to 16 are in `modern/record.rs`.
+//! Types 17 to 23 belong to streams groups: the coordinator tracks their keys but does not parse their values. Source: Kafka's
+//! `common/message` schemas of the group coordinator.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -18,11 +18,11 @@ use super::request::EndTransaction;
 
 /// The version with a topic id, written since Kafka 4.1.
 const OFFSET_VERSION: i16 = 4;
-/// The only version with a retention of its own, written for requests that carry one.
+/// The only version with an expiry timestamp. It is written for requests that have a custom retention time.
 const OFFSET_VERSION_WITH_EXPIRY: i16 = 1;
 const GROUP_VERSION: i16 = 3;
 
-/// A record; no value removes what the key names.
+/// A record of `__consumer_offsets`. A record without a value is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupRecord {
     /// A committed offset.
@@ -39,13 +39,14 @@ pub enum GroupRecord {
         /// `None` removes the group.
         value: Option<GroupMetadataValue>,
     },
-    /// An offset that counts once its transaction is committed.
+    /// A transactional offset, which takes effect when its transaction commits.
     Pending {
         /// The producer of the transaction.
         producer: ProducerId,
-        /// In this epoch.
+        /// The producer epoch.
         epoch: ProducerEpoch,
-        /// What shows the log that the partition is in the transaction; 0 in a record of the log.
+        /// The verification guard, which proves to the log that the partition is part of the transaction. 0 for a record read
+        /// from the log.
         guard: u64,
         /// Group, topic and partition.
         key: OffsetCommitKey,
@@ -54,32 +55,32 @@ pub enum GroupRecord {
     },
     /// The marker of a transaction.
     Ended(EndTransaction),
-    /// Something about a consumer group or a share group.
+    /// A record of a consumer group or share group.
     Modern(ModernRecord),
-    /// Something about a streams group.
+    /// A record of a streams group.
     Foreign {
         /// The group.
         group: ByteString,
-        /// As it stands in the log.
+        /// The raw key.
         key: Bytes,
-        /// As it stands in the log; `None` removes it.
+        /// The raw value, or `None` for a tombstone.
         value: Option<Bytes>,
     },
 }
 
 impl GroupRecord {
-    /// Removes an offset.
+    /// Returns the tombstone of an offset.
     pub(super) fn offset_tombstone(group: &ByteString, topic: &ByteString, partition: i32) -> Self {
         let key = OffsetCommitKey { group: group.clone(), topic: topic.clone(), partition };
         Self::Offset { key, value: None }
     }
 
-    /// Removes a group.
+    /// Returns the tombstone of a classic group.
     pub(super) fn group_tombstone(group: &ByteString) -> Self {
         Self::Group { key: GroupMetadataKey { group: group.clone() }, value: None }
     }
 
-    /// The group whose own state this record changes. `None` for offsets and transaction markers.
+    /// Returns the group whose state this record changes, or `None` for offsets and transaction markers.
     pub fn changed_group(&self) -> Option<&ByteString> {
         match self {
             Self::Group { key, .. } => Some(&key.group),
@@ -89,7 +90,7 @@ impl GroupRecord {
         }
     }
 
-    /// Key and value as they stand in the log.
+    /// Encodes the key and value for the log.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
         match self {
             Self::Offset { key, value } => (key.to_key_bytes(), value.as_ref().map(encode_offset)),
@@ -106,7 +107,7 @@ impl GroupRecord {
         }
     }
 
-    /// The same record as a part of a transaction.
+    /// Converts an offset record to a transactional one. Other records are returned unchanged.
     #[must_use]
     pub fn pending(self, producer: ProducerId, epoch: ProducerEpoch) -> Self {
         match self {
@@ -117,10 +118,10 @@ impl GroupRecord {
         }
     }
 
-    /// Reads a record of the log; `None` for a kind that is not known.
+    /// Decodes a record from the log. Returns `None` for an unknown record type.
     ///
     /// # Errors
-    /// If the bytes are not what their first two bytes promise.
+    /// Fails if the key or value is malformed for its type and version.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
         let mut decoder = Decoder::new(key.clone());
         Ok(match decoder.i16()? {
@@ -138,7 +139,7 @@ impl GroupRecord {
                 Some(Self::Group { key, value: decode_value(value)? })
             }
             17..=23 => {
-                // The group's keys outlive the bytes that the log was read with.
+                // Copy the key, so that the group does not keep the log's read buffer in memory.
                 let group = decoder.string()?.as_deref().map(ByteString::from).unwrap_or_default();
                 Some(Self::Foreign { group, key: Bytes::copy_from_slice(&key), value })
             }

@@ -1,4 +1,4 @@
-//! What the coordinator is asked and what it answers, free of wire versions: `api/` translates.
+//! The requests and replies of the group coordinator, independent of wire versions. The server's `api/` converts them.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -14,85 +14,85 @@ use super::modern::request::*;
 use crate::controller::Refusal;
 use crate::machine::questions;
 
-/// Everything a coordinator can be asked.
+/// A request to the group coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
-    /// Become, or stay, a member.
+    /// Joins or rejoins a classic group.
     Join(JoinGroup),
-    /// Give or take the assignment of a generation.
+    /// Gets the member's assignment. The leader also provides all assignments.
     Sync(SyncGroup),
-    /// Stay alive.
+    /// Renews a classic member's session.
     Heartbeat(Caller),
-    /// Stop being a member.
+    /// Removes members from a group.
     Leave(LeaveGroup),
-    /// Join, stay in or leave a consumer group or a share group.
+    /// A heartbeat for a consumer group or share group.
     Member(Box<MemberHeartbeat>),
-    /// Store the topics of a regular expression.
+    /// Stores the topics that match a regular expression.
     Resolved(ResolvedPattern),
-    /// Look at a consumer group or a share group.
+    /// Describes a consumer group or share group.
     DescribeModern(DescribeModern),
-    /// Set the starts of a share group.
+    /// Sets the start offsets of a share group.
     AlterStarts(AlterStarts),
-    /// Name or change the partitions that a share group has a state for.
+    /// Lists or changes the partitions for which a share group has state.
     Shared(SharedPartitions),
-    /// Store offsets.
+    /// Commits offsets.
     Commit(CommitOffsets),
-    /// Read offsets.
+    /// Fetches committed offsets.
     Fetch(FetchOffsets),
-    /// Look at groups.
+    /// Describes classic groups.
     Describe(Vec<ByteString>),
-    /// Name the groups.
+    /// Lists groups.
     List(ListFilter),
-    /// Remove groups and their offsets.
+    /// Deletes groups and their offsets.
     Delete(Vec<ByteString>),
-    /// Remove offsets of a group that stays.
+    /// Deletes offsets without deleting the group.
     DeleteOffsets(DeleteOffsets),
-    /// Offsets of a transaction count, or never will.
+    /// Commits or aborts the offsets of a transaction.
     EndTransaction(EndTransaction),
-    /// Say how far groups have read: so many groups, and so many offsets.
+    /// Reports the committed offsets of groups. The value limits both the number of groups and the number of offsets.
     Progress(usize),
-    /// Topics are gone, and so are the offsets in them.
+    /// Removes the offsets of deleted topics.
     TopicsDeleted(Vec<(ByteString, TopicId)>),
 }
 
-/// The answer to the [`Request`] of the same name.
+/// The reply to the [`Request`] of the same name.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// Admission to a generation.
+    /// The generation that the member joined, or an error.
     Join(Result<Joined, JoinRefused>),
     /// The member's assignment.
     Sync(Result<Synced, ErrorCode>),
-    /// Alive, or what to do instead.
+    /// Success, or an error such as REBALANCE_IN_PROGRESS.
     Heartbeat(Result<(), ErrorCode>),
-    /// What became of each member that was to leave.
+    /// The result for each member in the request.
     Leave(Vec<Left>),
-    /// Epoch and assignment.
+    /// The member's epoch and assignment.
     Member(Result<Membership, Refusal>),
     /// The topics are stored.
     Resolved,
     /// The group. A share group leaves some fields empty.
     DescribeModern(Result<DescribedGroup, Refusal>),
-    /// The work for share coordinators.
+    /// The partitions that share coordinators must initialize.
     AlterStarts(Result<Initialization, Refusal>),
-    /// The partitions concerned.
+    /// The affected partitions.
     Shared(Result<Partitions, Refusal>),
-    /// What became of each partition, or of all.
+    /// The result per partition, or an error for the whole request.
     Commit(Result<Vec<TopicErrors>, ErrorCode>),
     /// Offsets by topic.
     Fetch(Result<Vec<TopicOffsets>, ErrorCode>),
-    /// One for each group asked for.
+    /// One entry per requested group.
     Describe(Vec<(ByteString, Described)>),
-    /// The groups that pass the filter.
+    /// The groups that match the filter.
     List(Vec<Listed>),
-    /// What became of each group.
+    /// The result per group.
     Delete(Vec<(ByteString, ErrorCode)>),
-    /// What became of each topic's partitions, or of all.
+    /// The result per topic, or an error for the whole request.
     DeleteOffsets(Result<Vec<DeletedOffsets>, ErrorCode>),
     /// The marker is in the log.
     EndTransaction,
-    /// The first groups, by name.
+    /// The progress of the first groups, ordered by id.
     Progress(Vec<Progress>),
-    /// Offsets of deleted topics are gone.
+    /// The offsets of the deleted topics were removed.
     TopicsDeleted,
 }
 
@@ -121,41 +121,41 @@ questions! {
     ShowProgress(it) => Request::Progress(it.0), Reply::Progress(answer) => answer, Vec<Progress>;
 }
 
-/// Stay alive.
+/// Renews a classic member's session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat(pub Caller);
 
-/// Look at groups.
+/// Describes classic groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribeGroups(pub Vec<ByteString>);
 
-/// Remove groups and their offsets.
+/// Deletes groups and their offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteGroups(pub Vec<ByteString>);
 
-/// Say how far groups have read: so many groups, and so many offsets.
+/// Reports the committed offsets of groups. The value limits both the number of groups and the number of offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShowProgress(pub usize);
 
-/// Who speaks, in which generation.
+/// The group, member and generation that a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Caller {
     /// The group.
     pub group: ByteString,
-    /// Empty for a caller that is no member.
+    /// The member id. Empty if the client is not a member.
     pub member: ByteString,
     /// `None` for a dynamic member.
     pub instance: Option<ByteString>,
-    /// The generation the caller believes in, -1 for none.
+    /// The generation that the client sent, or -1 for none.
     pub generation: i32,
 }
 
-/// A protocol that a member supports, with what it tells the leader.
+/// A protocol that a member supports, with the member's metadata for the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
     /// The assignor's name, such as `range`.
     pub name: ByteString,
-    /// Opaque to the coordinator, but for the topics subscribed to.
+    /// The coordinator reads only the subscribed topics from these bytes.
     pub metadata: Bytes,
 }
 
@@ -168,152 +168,152 @@ pub struct JoinGroup {
     pub member: ByteString,
     /// `None` for a dynamic member.
     pub instance: Option<ByteString>,
-    /// As the connection says.
+    /// The client id from the request header.
     pub client_id: ByteString,
-    /// As the connection says.
+    /// The client's address.
     pub client_host: ByteString,
-    /// Silence after which the member counts as gone.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
     /// How long a rebalance waits for the member.
     pub rebalance_timeout_ms: i32,
-    /// The kind of group, such as `consumer`.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: ByteString,
-    /// In the order the member prefers them.
+    /// The supported protocols, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// New members must come back with the id they are given (version 4 on, KIP-394).
+    /// If true, a new member must join again with the id that it receives (version 4 and later, KIP-394).
     pub requires_known_member: bool,
-    /// A returning static leader may be told to skip the assignment (version 9 on, KIP-814).
+    /// If true, a rejoining static leader can be instructed to skip the assignment (version 9 and later, KIP-814).
     pub may_skip_assignment: bool,
-    /// Random, for the id of a new member.
+    /// A random value for the id of a new member.
     pub random: Uuid,
 }
 
-/// Admission to a generation.
+/// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The caller's id.
+    /// The member's id.
     pub member: ByteString,
     /// The generation that was joined.
     pub generation: i32,
-    /// The kind of group.
+    /// The protocol type of the group.
     pub protocol_type: Option<ByteString>,
-    /// What the members agreed on.
+    /// The selected protocol.
     pub protocol: Option<ByteString>,
-    /// Who assigns.
+    /// The member id of the leader, which computes the assignment.
     pub leader: ByteString,
-    /// The leader is to keep the assignment that is in force.
+    /// If true, the leader must keep the current assignment.
     pub skip_assignment: bool,
-    /// For the leader all members, for others none.
+    /// All members if the response goes to the leader, otherwise empty.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member as the leader sees it.
+/// A member's entry in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub member: ByteString,
     /// `None` for a dynamic member.
     pub instance: Option<ByteString>,
-    /// Its metadata for the protocol agreed on.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// No admission.
+/// A failed JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefused {
-    /// Why.
+    /// The error code.
     pub error: ErrorCode,
-    /// The id to come back with, or the id that was sent, or empty.
+    /// The id to rejoin with, the id from the request, or empty, depending on the error.
     pub member: ByteString,
 }
 
-/// A request for the assignment; the leader brings everybody's.
+/// A request for the member's assignment. The leader's request contains the assignments of all members.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SyncGroup {
-    /// Who speaks.
+    /// The member that sent the request.
     pub caller: Caller,
     /// Checked from version 5 on.
     pub protocol_type: Option<ByteString>,
     /// Checked from version 5 on.
     pub protocol: Option<ByteString>,
-    /// Member id and assignment; empty unless the leader speaks.
+    /// Pairs of member id and assignment. Empty unless the leader sent the request.
     pub assignments: Vec<(ByteString, Bytes)>,
 }
 
-/// An assignment.
+/// A successful SyncGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synced {
-    /// The kind of group.
+    /// The protocol type of the group.
     pub protocol_type: Option<ByteString>,
-    /// What the members agreed on.
+    /// The selected protocol.
     pub protocol: Option<ByteString>,
-    /// As the leader made it.
+    /// The member's assignment, as encoded by the leader.
     pub assignment: Bytes,
 }
 
-/// A request to end memberships.
+/// A request to remove members from a group.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LeaveGroup {
     /// The group.
     pub group: ByteString,
-    /// Who leaves. A static member may be named by its instance id alone.
+    /// Pairs of member id and instance id. A static member may be identified by its instance id alone.
     pub members: Vec<(ByteString, Option<ByteString>)>,
 }
 
-/// What became of one member.
+/// The LeaveGroup result for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Left {
-    /// As in the request.
+    /// The member id from the request.
     pub member: ByteString,
-    /// As in the request.
+    /// The instance id from the request.
     pub instance: Option<ByteString>,
-    /// `None` when it left.
+    /// `ErrorCode::None` if the member was removed.
     pub error: ErrorCode,
 }
 
-/// Offsets to be stored.
+/// A request to commit offsets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommitOffsets {
-    /// Who speaks.
+    /// The member that sent the request.
     pub caller: Caller,
-    /// Explicit retention of versions 2 to 4, -1 for the broker's.
+    /// The custom retention time of versions 2 to 4, or -1 for the broker's setting.
     pub retention_time_ms: i64,
-    /// From version 9 on: members of consumer groups may commit, and an unknown group is GROUP_ID_NOT_FOUND.
+    /// True from version 9. Members of consumer groups may then commit, and an unknown group fails with GROUP_ID_NOT_FOUND.
     pub knows_member_epochs: bool,
-    /// By topic.
+    /// The offsets by topic.
     pub topics: Vec<TopicCommit>,
-    /// The transaction that they are a part of.
+    /// The transaction that the offsets belong to, if any.
     pub transaction: Option<TransactionPart>,
 }
 
-/// What makes offsets a part of a transaction.
+/// Identifies the transaction that an offset commit belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionPart {
     /// The producer.
     pub producer: ProducerId,
-    /// In this epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// What shows the log that the partition is in the transaction.
+    /// The verification guard, which proves to the log that the partition is part of the transaction.
     pub guard: u64,
 }
 
 /// The end of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndTransaction {
-    /// Whose it is.
+    /// The producer of the transaction.
     pub producer: ProducerId,
     /// The epoch of the marker.
     pub epoch: ProducerEpoch,
-    /// Or an abort.
+    /// True for a commit, false for an abort.
     pub is_commit: bool,
-    /// The epoch of the coordinator that decided it.
+    /// The epoch of the transaction coordinator that ended the transaction.
     pub coordinator_epoch: i32,
-    /// The version of the protocol in which it was decided.
+    /// The transaction protocol version that was used to end it.
     pub version: i16,
 }
 
 impl EndTransaction {
-    /// The type of its control record.
+    /// Returns the type of the transaction's control record.
     pub fn kind(&self) -> ControlRecordType {
         if self.is_commit { ControlRecordType::Commit } else { ControlRecordType::Abort }
     }
@@ -322,158 +322,158 @@ impl EndTransaction {
 /// Offsets of one topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicCommit {
-    /// Its name.
+    /// The topic name.
     pub name: ByteString,
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// By partition.
+    /// The offsets by partition.
     pub partitions: Vec<PartitionCommit>,
 }
 
 /// The offset of one partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartitionCommit {
-    /// Which.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// The next record to read.
+    /// The offset of the next record to read.
     pub offset: Offset,
     /// The epoch of the last record read.
     pub leader_epoch: LeaderEpoch,
-    /// Whatever the client likes; null reads back as empty.
+    /// Arbitrary client metadata. Null is read back as an empty string.
     pub metadata: Option<ByteString>,
 }
 
-/// What became of the partitions of one topic.
+/// The commit results for the partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicErrors {
-    /// Its name.
+    /// The topic name.
     pub name: ByteString,
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// By partition.
+    /// The error code per partition.
     pub partitions: Vec<(PartitionIndex, ErrorCode)>,
 }
 
-/// Offsets to be forgotten.
+/// A request to delete committed offsets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DeleteOffsets {
     /// The group.
     pub group: ByteString,
-    /// Topics that exist, with partitions that do.
+    /// The topics and partitions. The caller has checked that they exist.
     pub topics: Vec<(ByteString, Vec<PartitionIndex>)>,
 }
 
-/// What became of the partitions of a topic.
+/// A topic, its partitions, and the result of deleting their offsets.
 pub type DeletedOffsets = (ByteString, Vec<PartitionIndex>, ErrorCode);
 
-/// A question for offsets.
+/// A request for committed offsets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FetchOffsets {
     /// The group.
     pub group: ByteString,
-    /// A member of a consumer group names itself and its epoch.
+    /// The member id and epoch, if a consumer group member sent the request.
     pub caller: Option<Caller>,
     /// `None` for every topic with an offset.
     pub topics: Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>,
-    /// Nothing that an open transaction may still change (KIP-447).
+    /// If true, offsets that an open transaction may still change are not returned (KIP-447).
     pub requires_stable: bool,
 }
 
 /// Offsets of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicOffsets {
-    /// Its name.
+    /// The topic name.
     pub name: ByteString,
-    /// Its id as far as known.
+    /// The topic id, or zero if it is unknown.
     pub id: TopicId,
-    /// By partition.
+    /// The offsets by partition.
     pub partitions: Vec<PartitionOffset>,
 }
 
 /// The offset of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionOffset {
-    /// Which.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// -1 where none was committed.
+    /// The committed offset, or -1 if there is none.
     pub offset: Offset,
-    /// -1 where none was committed.
+    /// The committed leader epoch, or -1 if there is none.
     pub leader_epoch: LeaderEpoch,
-    /// Empty where none was committed.
+    /// The committed metadata, or empty if there is none.
     pub metadata: ByteString,
-    /// An open transaction may change it, and that matters to the caller.
+    /// True if the request requires stable offsets and an open transaction may change this one.
     pub is_unstable: bool,
 }
 
-/// What is known of a group.
+/// The DescribeGroups result for one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Described {
     /// A classic group.
     Group(Description),
-    /// A group that is not classic.
+    /// The group exists but is not a classic group.
     OfAnotherType,
-    /// Nothing.
+    /// The group does not exist.
     Unknown,
 }
 
-/// A group as it stands.
+/// The current state of a classic group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
     /// Kafka's name of the state.
     pub state: &'static str,
-    /// Empty for a group without members so far.
+    /// Empty if the group has never had members.
     pub protocol_type: ByteString,
-    /// Empty unless the group is stable.
+    /// The selected protocol. Empty unless the group is stable.
     pub protocol: ByteString,
-    /// By member id.
+    /// The members, sorted by id.
     pub members: Vec<DescribedMember>,
 }
 
-/// A member as administrators see it.
+/// A member's entry in a DescribeGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub member: ByteString,
     /// `None` for a dynamic member.
     pub instance: Option<ByteString>,
-    /// As its connection said.
+    /// The member's client id.
     pub client_id: ByteString,
-    /// As its connection said.
+    /// The member's client address.
     pub client_host: ByteString,
-    /// Empty unless the group is stable.
+    /// The member's protocol metadata. Empty unless the group is stable.
     pub metadata: Bytes,
-    /// As the leader made it.
+    /// The member's assignment, as encoded by the leader.
     pub assignment: Bytes,
 }
 
-/// Which groups to list.
+/// The filter of a ListGroups request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListFilter {
-    /// Names of states in any case; empty for all.
+    /// State names, case-insensitive. An empty list matches all states.
     pub states: Vec<ByteString>,
-    /// Names of group types in any case; empty for all.
+    /// Group type names, case-insensitive. An empty list matches all types.
     pub types: Vec<ByteString>,
 }
 
-/// How far a group has read.
+/// The size, generation and committed offsets of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// Its id.
+    /// The group id.
     pub group: ByteString,
-    /// How many members it has; 0 for types that are not built.
+    /// The number of members. 0 for group types that are not implemented.
     pub members: usize,
-    /// Grows with every rebalance.
+    /// The group generation or group epoch, which increases with every rebalance.
     pub generation: i32,
-    /// The next offset of each partition, by topic.
+    /// The committed offset of each partition, sorted by topic.
     pub offsets: Vec<(ByteString, PartitionIndex, Offset)>,
 }
 
-/// A group by name.
+/// A group's entry in a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its id.
+    /// The group id.
     pub group: ByteString,
-    /// Empty for a group without members so far.
+    /// Empty if the group has never had members.
     pub protocol_type: ByteString,
     /// Kafka's name of the state.
     pub state: &'static str,

@@ -1,4 +1,4 @@
-//! What an operator may set, and the limits that nobody may.
+//! The configurable settings and the fixed limits of the group coordinator.
 
 use std::sync::Arc;
 
@@ -11,34 +11,36 @@ use crate::config::broker::coordinators as keys;
 use crate::config::group::{self, GroupConfig};
 use crate::metadata::MetadataImage;
 
-/// How long a new member's JoinGroup stays parked before the member is dropped: it cannot send heartbeats yet. Kafka's
-/// `group.new.member.join.timeout`, which is not a documented key there either.
+/// How long a new member's JoinGroup may stay pending before the member is removed. A new member cannot send heartbeats yet. This
+/// is Kafka's `group.new.member.join.timeout`, which is undocumented there too.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
-/// The least time that a new group waits for further members, whatever `group.initial.rebalance.delay.ms` says. Consumers
-/// that start together send their requests within milliseconds, and Kafka takes as long to end a delay of 0.
+/// The minimum time that a new group waits for more members, regardless of `group.initial.rebalance.delay.ms`. Consumers that
+/// start together send their requests within milliseconds, and Kafka needs about this long to complete a delay of 0.
 pub(super) const INITIAL_DELAY_MS_MIN: i32 = 5;
-/// Groups of one partition of `__consumer_offsets`; more are refused with GROUP_MAX_SIZE_REACHED.
+/// The maximum number of groups per `__consumer_offsets` partition. Further groups are rejected with GROUP_MAX_SIZE_REACHED.
 pub(super) const GROUPS_MAX: usize = 200_000;
-/// Members of one consumer group, whatever `group.consumer.max.size` says.
+/// The maximum number of members of a consumer group, regardless of `group.consumer.max.size`.
 pub(super) const MEMBERS_MAX: usize = 100_000;
-/// The heartbeat interval of a member that waits for partitions or gives some up.
+/// The heartbeat interval of a member that is waiting for partitions or revoking them.
 pub(super) const WAITING_INTERVAL_MS: i32 = 250;
-/// Ids of one group that were given out and not used yet (KIP-394); each expires with its session timeout.
+/// The maximum number of issued but unused member ids per group (KIP-394). Each expires after its session timeout.
 pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
-/// Assignors that one member may name; they are compared with those of everybody. Clients name a handful.
+/// The maximum number of protocols per member, which bounds the cost of comparing them with those of all other members. Real
+/// clients list only a few.
 pub(super) const PROTOCOLS_MAX: usize = 100;
-/// How long members of groups that are not built may still be alive after a load: the longest session that Kafka's defaults
-/// allow them.
+/// How long after loading the members of streams groups are assumed to be alive. This is the longest session timeout that Kafka's
+/// defaults allow.
 pub(super) const FOREIGN_SESSION_MS_MAX: i64 = 60_000;
-/// Bytes of a name that goes into a record, whose lengths have 16 bits. Longer ones would be cut off, and mean another.
+/// The maximum length of a name in a record, where string lengths have 16 bits. A longer name would be truncated to a different
+/// name.
 pub(super) const NAME_BYTES_MAX: usize = i16::MAX as usize;
-/// Bytes of the name that a member id begins with; the rest is an id of 36 characters after a dash.
+/// The maximum length of the prefix of a member id. A dash and a 36-character UUID follow it.
 pub(super) const MEMBER_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 37;
-/// Tombstones that one search for expired offsets writes; it goes on after [`EXPIRY_PAUSE_MS`].
+/// The maximum number of tombstones that one offset expiry check writes. The check continues after [`EXPIRY_PAUSE_MS`].
 pub(super) const EXPIRED_PER_TURN_MAX: usize = 5_000;
-/// Pause before a search that stopped at its limit goes on.
+/// The pause before an expiry check that reached its limit continues.
 pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
-/// When an empty generation that the log refused is tried again.
+/// The delay before retrying an empty generation record that the log rejected.
 pub(super) const EMPTY_GENERATION_RETRY_MS: i64 = 1_000;
 
 /// The broker keys that concern groups and offsets.
@@ -57,16 +59,16 @@ pub struct GroupSettings {
     pub group_consumer_regex_refresh_interval_ms: i64,
     pub group_share_max_size: usize,
     pub group_share_initialize_retry_interval_ms: i64,
-    /// By `group.consumer.migration.policy`.
+    /// Whether `group.consumer.migration.policy` allows upgrades.
     pub may_upgrade: bool,
-    /// By the same key.
+    /// Whether `group.consumer.migration.policy` allows downgrades.
     pub may_downgrade: bool,
-    /// This broker, and its file: they give the defaults and bounds of group keys.
+    /// This broker's id. Together with `file`, it determines the defaults and bounds of group keys.
     pub node_id: NodeId,
     pub file: Arc<Properties>,
 }
 
-/// The times in effect for one consumer group or share group.
+/// The effective timeouts and intervals of one consumer group or share group.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     pub(super) session_timeout_ms: i32,
@@ -77,8 +79,8 @@ pub(super) struct Pace {
 impl GroupSettings {
     pub(super) fn pace(&self, image: &MetadataImage, id: &ByteString, kind: ModernType) -> Pace {
         let config = GroupConfig::new(image, self.node_id, &self.file, id);
-        let int = |of_consumer, of_share| {
-            config.int(if kind == ModernType::Share { of_share } else { of_consumer })
+        let int = |consumer_key, share_key| {
+            config.int(if kind == ModernType::Share { share_key } else { consumer_key })
         };
         Pace {
             session_timeout_ms: int(&group::CONSUMER_SESSION_TIMEOUT_MS, &group::SHARE_SESSION_TIMEOUT_MS),
@@ -93,7 +95,7 @@ impl GroupSettings {
         }
     }
 
-    /// How long a new group waits for further members.
+    /// Returns how long a new group waits for more members.
     pub(super) fn initial_delay_ms(&self) -> i32 {
         self.group_initial_rebalance_delay_ms.max(INITIAL_DELAY_MS_MIN)
     }

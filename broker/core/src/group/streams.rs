@@ -1,17 +1,17 @@
-//! Streams groups (KIP-1071), which are not built, as Apache Kafka left them in the log.
+//! Streams groups (KIP-1071) that Apache Kafka wrote to the log. Milena does not implement them.
 //!
-//! Their records stay as they are, for whoever serves them next; known of each group is which keys it has. Requests are
-//! answered as Kafka answers them:
+//! Their records are left unchanged, so that a broker that supports them can use them later. The coordinator tracks only the
+//! record keys of each group. It responds to requests as Kafka does:
 //!
 //! | request | no members | members |
 //! |---|---|---|
-//! | JoinGroup | a classic group takes its place | INCONSISTENT_GROUP_PROTOCOL |
+//! | JoinGroup | a classic group replaces it | INCONSISTENT_GROUP_PROTOCOL |
 //! | OffsetCommit without a generation | stored | UNKNOWN_MEMBER_ID |
-//! | DeleteGroups, OffsetDelete | done | NON_EMPTY_GROUP |
-//! | DescribeGroups | GROUP_ID_NOT_FOUND, as it is no classic group | the same |
+//! | DeleteGroups, OffsetDelete | executed | NON_EMPTY_GROUP |
+//! | DescribeGroups | GROUP_ID_NOT_FOUND, because it is not a classic group | the same |
 //!
-//! Members cannot send heartbeats here. A while after the load, the longest session that a group can have,
-//! those of the log count as gone, as they would in Kafka.
+//! The members cannot send heartbeats to Milena. Once the maximum session timeout has passed after loading, the members in the
+//! log are treated as expired, as they would be in Kafka.
 
 use std::collections::BTreeSet;
 
@@ -22,15 +22,15 @@ use milena_protocol::{ErrorCode, Timestamp};
 use super::record::GroupRecord;
 use super::table::Groups;
 
-/// One such group.
+/// A streams group, represented by the keys of its records.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct ForeignGroup {
-    /// Of its records, as they stand in the log.
+    /// The raw keys of the group's records.
     pub(super) keys: BTreeSet<Bytes>,
 }
 
 impl ForeignGroup {
-    /// Removes all of its records: members before what they belong to, which is how Kafka replays it.
+    /// Returns tombstones for all records of the group. Member records come before group records, as Kafka's replay expects.
     pub(super) fn tombstones(&self, group: &ByteString) -> Vec<GroupRecord> {
         let tombstone =
             |key: &Bytes| GroupRecord::Foreign { group: group.clone(), key: key.clone(), value: None };
@@ -43,7 +43,7 @@ impl Groups {
         now < self.members_until && group.keys.iter().any(is_member)
     }
 
-    /// Whether somebody who is no member may commit; a member may not.
+    /// Checks an offset commit to a streams group. Only a non-member may commit, and only if the group has no members.
     pub(super) fn check_commit(
         &self,
         group: &ByteString,
@@ -56,7 +56,7 @@ impl Groups {
         }
     }
 
-    /// Whether offsets may be deleted. What its members subscribe to is not known here.
+    /// Checks an offset deletion in a streams group. It fails if the group has members, because their subscriptions are unknown.
     pub(super) fn check_offset_delete(&self, group: &ByteString, now: Timestamp) -> Result<(), ErrorCode> {
         match self.foreign(group) {
             Some(found) if self.has_members(found, now) => Err(ErrorCode::NonEmptyGroup),
@@ -65,7 +65,7 @@ impl Groups {
     }
 }
 
-/// Whether the key is that of a member: of what it told, or of what it was given.
+/// Returns true if the key belongs to a member's metadata or current assignment.
 fn is_member(key: &Bytes) -> bool {
     let kind = key.first_chunk().map(|kind| i16::from_be_bytes(*kind));
     matches!(kind, Some(19 | 22))

@@ -1,7 +1,7 @@
-//! SyncGroup: the leader brings the assignment, everybody takes theirs.
+//! SyncGroup: the leader sends the assignments, and every member receives its own.
 //!
-//! The leader's request writes the generation with its assignments; replaying that record makes the group stable, and
-//! every parked SyncGroup is answered once it is committed.
+//! The leader's request writes the generation with its assignments. Replaying that record makes the group stable. All pending
+//! SyncGroup requests get their response once the record is committed.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,21 @@ use super::request::{Reply, SyncGroup, Synced};
 use super::table::Groups;
 use super::{Ticket, Turn};
 
-pub(super) fn sync(groups: &mut Groups, turn: &mut Turn<'_>, ticket: Ticket, request: SyncGroup) {
+pub(super) fn sync(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket, request: SyncGroup) {
     if request.caller.group.is_empty() {
-        return turn.reply(ticket, Reply::Sync(Err(ErrorCode::InvalidGroupId)));
+        return context.reply(call_id, Reply::Sync(Err(ErrorCode::InvalidGroupId)));
     }
     let group = groups.classic_mut(&request.caller.group).filter(|group| !group.is(State::Empty));
     let Some(group) = group else {
-        return turn.reply(ticket, Reply::Sync(Err(ErrorCode::UnknownMemberId)));
+        return context.reply(call_id, Reply::Sync(Err(ErrorCode::UnknownMemberId)));
     };
     if let Err(error) = validate(group, &request) {
-        return turn.reply(ticket, Reply::Sync(Err(error)));
+        return context.reply(call_id, Reply::Sync(Err(error)));
     }
     let id = &request.caller.member;
     group.pending_sync.remove(id);
     if group.pending_sync.is_empty() {
-        turn.deadlines.cancel(&Timer::Sync(group.id.clone()));
+        context.deadlines.cancel(&Timer::Sync(group.id.clone()));
     }
     let is_stable = group.is(State::Stable);
     let synced = |assignment| Synced {
@@ -39,13 +39,13 @@ pub(super) fn sync(groups: &mut Groups, turn: &mut Turn<'_>, ticket: Ticket, req
     };
     let Some(member) = group.members.get_mut(id) else { return };
     if is_stable {
-        return turn.reply(ticket, Reply::Sync(Ok(synced(member.assignment.clone()))));
+        return context.reply(call_id, Reply::Sync(Ok(synced(member.assignment.clone()))));
     }
-    if let Some(superseded) = member.awaiting_sync.replace(ticket) {
-        turn.reply(superseded, Reply::Sync(Err(ErrorCode::RebalanceInProgress)));
+    if let Some(superseded) = member.awaiting_sync.replace(call_id) {
+        context.reply(superseded, Reply::Sync(Err(ErrorCode::RebalanceInProgress)));
     }
     if group.is_leader(id) {
-        write_generation(group, turn, request.assignments);
+        write_generation(group, context, request.assignments);
     }
 }
 
@@ -55,8 +55,8 @@ fn validate(group: &ClassicGroup, request: &SyncGroup) -> Result<(), ErrorCode> 
     if caller.generation != group.generation {
         return Err(ErrorCode::IllegalGeneration);
     }
-    let differs = |asked: &Option<ByteString>, have: &Option<ByteString>| {
-        asked.is_some() && have.is_some() && asked != have
+    let differs = |requested: &Option<ByteString>, have: &Option<ByteString>| {
+        requested.is_some() && have.is_some() && requested != have
     };
     if differs(&request.protocol_type, &group.protocol_type) || differs(&request.protocol, &group.protocol) {
         return Err(ErrorCode::InconsistentGroupProtocol);
@@ -67,22 +67,22 @@ fn validate(group: &ClassicGroup, request: &SyncGroup) -> Result<(), ErrorCode> 
     Ok(())
 }
 
-/// Members that the leader left out are assigned nothing.
-fn write_generation(group: &mut ClassicGroup, turn: &mut Turn<'_>, assignments: Vec<(ByteString, Bytes)>) {
+/// Writes the generation and responds to the pending SyncGroup requests. Members that the leader omitted get an empty assignment.
+fn write_generation(group: &mut ClassicGroup, context: &mut Turn<'_>, assignments: Vec<(ByteString, Bytes)>) {
     let assignments: BTreeMap<_, _> = assignments.into_iter().collect();
     let assigned = |id: &ByteString| assignments.get(id).cloned().unwrap_or_default();
-    turn.out.records.push(group.record(group.members.values().map(|member| (member, assigned(&member.id)))));
+    context.out.records.push(group.record(group.members.values().map(|member| (member, assigned(&member.id)))));
     let (protocol_type, protocol) = (group.protocol_type.clone(), group.protocol.clone());
-    let mut answered = Vec::new();
+    let mut responded = Vec::new();
     for member in group.members.values_mut() {
-        if let Some(ticket) = member.awaiting_sync.take() {
+        if let Some(call_id) = member.awaiting_sync.take() {
             let (protocol_type, protocol) = (protocol_type.clone(), protocol.clone());
             let synced = Synced { protocol_type, protocol, assignment: assigned(&member.id) };
-            turn.reply(ticket, Reply::Sync(Ok(synced)));
-            answered.push(member.id.clone());
+            context.reply(call_id, Reply::Sync(Ok(synced)));
+            responded.push(member.id.clone());
         }
     }
-    for id in answered {
-        group.renew_session(turn, &id);
+    for id in responded {
+        group.renew_session(context, &id);
     }
 }

@@ -1,4 +1,4 @@
-//! The groups of a coordinator, of every type, by their ids.
+//! The table of all groups of a coordinator, by group id.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use super::modern::{ModernGroup, ModernRecord, ModernType, Notes};
 use super::record::GroupRecord;
 use super::streams::ForeignGroup;
 
-/// A group.
+/// A group of any type.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "most groups are classic")]
 pub(super) enum Group {
     Classic(ClassicGroup),
     Modern(ModernGroup),
-    /// Of a type that is not built.
+    /// A streams group. This type is not implemented.
     Foreign(ForeignGroup),
 }
 
@@ -25,9 +25,9 @@ pub(super) enum Group {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Groups {
     by_id: BTreeMap<ByteString, Group>,
-    /// Of consumer groups and share groups.
+    /// The in-memory state of consumer groups and share groups.
     pub(super) notes: BTreeMap<ByteString, Notes>,
-    /// Until then members of foreign groups that the log knows may be alive.
+    /// Until this time, the members of streams groups in the log are assumed to be alive.
     pub(super) members_until: Timestamp,
 }
 
@@ -68,7 +68,8 @@ impl Groups {
         self.by_id.values().filter_map(of_modern)
     }
 
-    /// A group that is not classic, also if a classic group has taken its place and its records are not removed yet.
+    /// Returns the non-classic group with this id. This includes a group that a classic group has replaced, until its records are
+    /// removed.
     fn other(&self, id: &str) -> Option<&Group> {
         match self.by_id.get(id)? {
             Group::Classic(group) => group.replaces.as_deref(),
@@ -87,7 +88,7 @@ impl Groups {
         if let Group::Foreign(group) = self.other(id)? { Some(group) } else { None }
     }
 
-    /// The records that remove a group that is not classic. The state of a share group must be deleted first.
+    /// Returns the tombstones that remove a non-classic group. The state of a share group must be deleted first.
     pub(super) fn remove_other(
         &self,
         id: &ByteString,
@@ -103,13 +104,13 @@ impl Groups {
         }
     }
 
-    /// Whether a classic group may be called `id`, and the records that make room for it.
+    /// Checks that a classic group may use `id`, and returns the tombstones of the group that it would replace.
     pub(super) fn make_room(&self, id: &ByteString, now: Timestamp) -> Result<Vec<GroupRecord>, ErrorCode> {
         let is_share = self.modern(id).is_some_and(|group| group.kind == ModernType::Share);
         self.remove_other(id, now).ok().filter(|_| !is_share).ok_or(ErrorCode::InconsistentGroupProtocol)
     }
 
-    /// Forgets the notes of groups whose first records the log has refused.
+    /// Removes the in-memory state of groups that do not exist because the log rejected their first records.
     pub(super) fn sweep_notes(&mut self) {
         self.notes.retain(|id, _| self.by_id.contains_key(id));
     }
@@ -121,7 +122,7 @@ impl Groups {
         })
     }
 
-    /// Takes in a classic group. Where it replaces another one, that is known until its records are removed.
+    /// Inserts a classic group. A non-classic group with the same id is kept inside it until that group's records are removed.
     pub(super) fn insert(&mut self, mut group: ClassicGroup) {
         let id = group.id.clone();
         group.replaces = match self.by_id.remove(&id) {
@@ -131,7 +132,7 @@ impl Groups {
         self.by_id.insert(id, Group::Classic(group));
     }
 
-    /// Removes a classic group. What it was to replace is there again.
+    /// Removes a classic group and restores the group that it was replacing, if any.
     pub(super) fn remove(&mut self, id: &ByteString) -> Option<ClassicGroup> {
         self.classic(id)?;
         let Some(Group::Classic(mut group)) = self.by_id.remove(id) else { return None };
@@ -141,7 +142,7 @@ impl Groups {
         Some(group)
     }
 
-    /// Takes in a record of a consumer group or a share group. True when it removes the group.
+    /// Applies a record of a consumer group or share group. Returns true if the record removes the group.
     pub(super) fn replay_modern(&mut self, record: &ModernRecord) -> bool {
         if !record.is_tombstone() && self.modern(&record.group).is_none_or(|group| group.kind != record.kind)
         {
@@ -152,13 +153,13 @@ impl Groups {
         group.kind == record.kind && group.replay(record) && self.forget_other(&record.group)
     }
 
-    /// Takes in a record of a foreign group. True when it was the last one.
-    pub(super) fn replay_foreign(&mut self, id: &ByteString, key: &Bytes, is_there: bool) -> bool {
-        if is_there && self.foreign(id).is_none() {
+    /// Applies a record of a streams group. Returns true if the group's last record was removed.
+    pub(super) fn replay_foreign(&mut self, id: &ByteString, key: &Bytes, has_value: bool) -> bool {
+        if has_value && self.foreign(id).is_none() {
             self.by_id.insert(id.clone(), Group::Foreign(ForeignGroup::default()));
         }
         let Some(Group::Foreign(group)) = self.other_mut(id) else { return false };
-        let is_changed = if is_there { group.keys.insert(key.clone()) } else { group.keys.remove(key) };
+        let is_changed = if has_value { group.keys.insert(key.clone()) } else { group.keys.remove(key) };
         is_changed && group.keys.is_empty() && self.forget_other(id)
     }
 

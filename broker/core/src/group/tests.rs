@@ -1,4 +1,4 @@
-//! The coordinator driven as the shell drives it: handle, append, replay; the clock and the log are plain values.
+//! A test fixture that drives the coordinator like the server does: handle, append, replay. The clock and the log are in memory.
 
 use std::collections::BTreeMap;
 
@@ -25,11 +25,11 @@ const SESSION_MS: i32 = 10_000;
 const REBALANCE_MS: i32 = 60_000;
 const DELAY_MS: i64 = 3_000;
 
-/// A coordinator with its log and its clock.
+/// A coordinator with an in-memory log and a virtual clock.
 struct World {
     coordinator: Coordinator,
     log: Vec<(Bytes, Option<Bytes>)>,
-    /// Records of transactions by their place in the log: their batches say whose they are.
+    /// Transactional records by their position in the log. In a real log, the batch header identifies the producer.
     transactions: BTreeMap<usize, GroupRecord>,
     image: Arc<MetadataImage>,
     now: Timestamp,
@@ -44,7 +44,7 @@ impl World {
     }
 
     fn with(settings: GroupSettings) -> Self {
-        let mut world = Self {
+        let mut fixture = Self {
             coordinator: Coordinator::new(settings),
             log: Vec::new(),
             transactions: BTreeMap::new(),
@@ -54,12 +54,12 @@ impl World {
             refuses_appends: false,
             inbox: Vec::new(),
         };
-        let outcome = world.coordinator.loaded(world.now);
-        world.take_in(outcome);
-        world
+        let outcome = fixture.coordinator.loaded(fixture.now);
+        fixture.take_in(outcome);
+        fixture
     }
 
-    /// What the shell does with an outcome. A refused append answers everybody the same way.
+    /// Appends and replays an outcome, as the server does. If the append is rejected, the replies are dropped too.
     fn take_in(&mut self, outcome: GroupOutcome) {
         if self.refuses_appends && !outcome.records.is_empty() {
             return;
@@ -74,27 +74,27 @@ impl World {
         self.inbox.extend(outcome.replies);
     }
 
-    /// Sends a request and yields its ticket.
+    /// Sends a request and returns its call id.
     fn send(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        let outcome = self.coordinator.handle(self.now, ticket, request);
+        let call_id = Ticket(self.tickets);
+        let outcome = self.coordinator.handle(self.now, call_id, request);
         self.take_in(outcome);
-        ticket
+        call_id
     }
 
-    /// The answer to `ticket` if there is one yet.
-    fn poll(&mut self, ticket: Ticket) -> Option<Reply> {
-        let at = self.inbox.iter().position(|(answered, _)| *answered == ticket)?;
+    /// Returns the reply to a call, if it has arrived.
+    fn poll(&mut self, call_id: Ticket) -> Option<Reply> {
+        let at = self.inbox.iter().position(|(replied, _)| *replied == call_id)?;
         Some(self.inbox.remove(at).1)
     }
 
     fn ask(&mut self, request: Request) -> Reply {
-        let ticket = self.send(request);
-        self.poll(ticket).expect("the answer comes at once")
+        let call_id = self.send(request);
+        self.poll(call_id).expect("the reply is immediate")
     }
 
-    /// Lets time pass, with every timer at its moment.
+    /// Advances the clock and fires each timer at its deadline.
     fn pass_ms(&mut self, ms: i64) {
         let until = self.now.plus_ms(ms);
         while let Some(next) = self.coordinator.next_deadline().filter(|next| *next <= until) {
@@ -105,12 +105,12 @@ impl World {
         self.now = until;
     }
 
-    /// Another coordinator over the same log.
+    /// Replaces the coordinator with a new one that loads the same log.
     fn fail_over(&mut self) {
         let mut coordinator = Coordinator::new(self.coordinator.settings.clone());
-        for (place, (key, value)) in self.log.iter().enumerate() {
-            let read = || GroupRecord::decode(key.clone(), value.clone()).unwrap().expect("a record of ours");
-            coordinator.replay(&match self.transactions.get(&place) {
+        for (position, (key, value)) in self.log.iter().enumerate() {
+            let read = || GroupRecord::decode(key.clone(), value.clone()).unwrap().expect("a known record type");
+            coordinator.replay(&match self.transactions.get(&position) {
                 Some(GroupRecord::Pending { producer, epoch, .. }) => read().pending(*producer, *epoch),
                 Some(ended) => ended.clone(),
                 None => read(),
@@ -130,24 +130,24 @@ impl World {
         self.coordinator.groups.classic(GROUP).map_or("Dead", |group| group.state.name())
     }
 
-    // What members do.
+    // Member actions.
 
-    /// Joins anew, with the round trip for the id.
+    /// Joins as a new member, including the round trip that gets the member id.
     fn join_new(&mut self, name: &str) -> (ByteString, Ticket) {
-        let Reply::Join(Err(refused)) = self.ask(Request::Join(join(name))) else {
+        let Reply::Join(Err(rejection)) = self.ask(Request::Join(join(name))) else {
             panic!("an id is required")
         };
-        assert_eq!(refused.error, ErrorCode::MemberIdRequired);
-        let ticket = self.send(Request::Join(JoinGroup { member: refused.member.clone(), ..join(name) }));
-        (refused.member, ticket)
+        assert_eq!(rejection.error, ErrorCode::MemberIdRequired);
+        let call_id = self.send(Request::Join(JoinGroup { member: rejection.member.clone(), ..join(name) }));
+        (rejection.member, call_id)
     }
 
     fn rejoin(&mut self, name: &str, member: &ByteString) -> Ticket {
         self.send(Request::Join(JoinGroup { member: member.clone(), ..join(name) }))
     }
 
-    fn joined(&mut self, ticket: Ticket) -> Joined {
-        match self.poll(ticket) {
+    fn joined(&mut self, call_id: Ticket) -> Joined {
+        match self.poll(call_id) {
             Some(Reply::Join(Ok(joined))) => joined,
             other => panic!("not admitted: {other:?}"),
         }
@@ -167,8 +167,8 @@ impl World {
         }))
     }
 
-    fn synced(&mut self, ticket: Ticket) -> Bytes {
-        match self.poll(ticket) {
+    fn synced(&mut self, call_id: Ticket) -> Bytes {
+        match self.poll(call_id) {
             Some(Reply::Sync(Ok(synced))) => synced.assignment,
             other => panic!("not synced: {other:?}"),
         }
@@ -189,31 +189,31 @@ impl World {
         }
     }
 
-    /// A stable group of these members; yields their ids in the order of the names.
+    /// Creates a stable group of these members. Returns their ids in the order of `names`.
     fn stable(&mut self, names: &[&str]) -> Vec<ByteString> {
         let joins: Vec<_> = names.iter().map(|name| self.join_new(name)).collect();
         self.pass_ms(DELAY_MS * 2);
         let members: Vec<_> = joins.iter().map(|(member, _)| member.clone()).collect();
         let mut leader = None;
-        for (_, ticket) in joins {
-            let joined = self.joined(ticket);
+        for (_, call_id) in joins {
+            let joined = self.joined(call_id);
             leader = Some(joined.leader).filter(|_| joined.generation == self.group().generation);
         }
-        self.settle(&members, &leader.expect("everybody is in the generation"));
+        self.settle(&members, &leader.expect("all members are in the generation"));
         members
     }
 
-    /// Everybody syncs, the leader last, with an assignment that names the member.
+    /// Syncs all members, the leader last. Each member's assignment is its own id.
     fn settle(&mut self, members: &[ByteString], leader: &ByteString) {
         let generation = self.group().generation;
         let followers: Vec<_> = members.iter().filter(|member| *member != leader).cloned().collect();
-        let tickets: Vec<_> =
+        let call_ids: Vec<_> =
             followers.iter().map(|member| self.sync(member, generation, Vec::new())).collect();
         let assignments = members.iter().map(|member| (member.clone(), share_of(member))).collect();
-        let ticket = self.sync(leader, generation, assignments);
-        assert_eq!(self.synced(ticket), share_of(leader));
-        for (member, ticket) in followers.iter().zip(tickets) {
-            assert_eq!(self.synced(ticket), share_of(member));
+        let call_id = self.sync(leader, generation, assignments);
+        assert_eq!(self.synced(call_id), share_of(leader));
+        for (member, call_id) in followers.iter().zip(call_ids) {
+            assert_eq!(self.synced(call_id), share_of(member));
         }
         assert_eq!(self.state(), "Stable");
     }
@@ -235,7 +235,7 @@ fn protocol(name: &'static str) -> Protocol {
     Protocol { name: name.into(), metadata: subscription("truck_gps") }
 }
 
-/// A JoinGroup of version 9 by a client of this name that is no member yet.
+/// Returns a version 9 JoinGroup from a new client with this name.
 fn join(name: &str) -> JoinGroup {
     JoinGroup {
         group: GROUP.into(),
@@ -278,8 +278,8 @@ fn topic_id() -> TopicId {
     TopicId(Uuid::from_u128(7))
 }
 
-fn fetch(world: &mut World) -> Vec<TopicOffsets> {
-    match world.ask(Request::Fetch(FetchOffsets {
+fn fetch(fixture: &mut World) -> Vec<TopicOffsets> {
+    match fixture.ask(Request::Fetch(FetchOffsets {
         caller: None,
         group: GROUP.into(),
         topics: None,

@@ -1,4 +1,4 @@
-//! Lives of brokers, told input by input.
+//! Tests of the broker lifecycle, written as sequences of inputs with their expected results.
 
 use super::*;
 
@@ -19,17 +19,17 @@ fn heartbeat(want_fence: bool, want_shut_down: bool) -> Option<Output> {
 /// Time, input, output, state, next deadline.
 type Event = (i64, Input, Option<Output>, State, Option<i64>);
 
-/// A broker, its inputs and what comes of each.
-fn check(broker: &mut Lifecycle, story: Vec<Event>) {
-    for (now, input, output, state, deadline) in story {
-        let shown = format!("{now} {input:?}");
-        assert_eq!(broker.step(Timestamp(now), input), output, "{shown}");
-        assert_eq!(broker.state(), state, "{shown}");
-        assert_eq!(broker.next_deadline(), deadline.map(Timestamp), "{shown}");
+/// Feeds each event's input to the broker and checks the output, state and deadline.
+fn check(broker: &mut Lifecycle, events: Vec<Event>) {
+    for (now, input, output, state, deadline) in events {
+        let label = format!("{now} {input:?}");
+        assert_eq!(broker.step(Timestamp(now), input), output, "{label}");
+        assert_eq!(broker.state(), state, "{label}");
+        assert_eq!(broker.next_deadline(), deadline.map(Timestamp), "{label}");
     }
 }
 
-/// A broker that runs since 100, and whose next heartbeat is due at 2100.
+/// Returns a broker that has been running since time 100 and whose next heartbeat is due at 2100.
 fn running() -> Lifecycle {
     let mut broker = Lifecycle::new(SETTINGS);
     check(
@@ -63,17 +63,17 @@ fn a_broker_registers_catches_up_opens_its_logs_and_runs() {
 #[test]
 fn a_registration_is_tried_until_its_time_is_over() {
     let mut broker = Lifecycle::new(SETTINGS);
-    let refused = || Input::Registered(Err(ErrorCode::DuplicateBrokerRegistration));
+    let rejected = || Input::Registered(Err(ErrorCode::DuplicateBrokerRegistration));
     check(
         &mut broker,
         vec![
             (0, Input::Start, REGISTER, State::Starting, Some(60_000)),
             (9000, Input::Unanswered, None, State::Starting, Some(9500)),
             (9500, Input::Deadline, REGISTER, State::Starting, Some(60_000)),
-            (9501, refused(), None, State::Starting, Some(10_001)),
+            (9501, rejected(), None, State::Starting, Some(10_001)),
             (10_001, Input::Deadline, REGISTER, State::Starting, Some(60_000)),
             (60_000, Input::Deadline, Some(Output::Fail), State::ShuttingDown, None),
-            (60_001, refused(), None, State::ShuttingDown, None),
+            (60_001, rejected(), None, State::ShuttingDown, None),
         ],
     );
 }
@@ -91,10 +91,10 @@ fn a_broker_that_the_controller_forgot_registers_again() {
                 (2610, Input::Deadline, again, State::Running, None),
             ],
         );
-        let Some(Output::Heartbeat(said)) = broker.step(Timestamp(2620), Input::Registered(Ok(9))) else {
+        let Some(Output::Heartbeat(sent)) = broker.step(Timestamp(2620), Input::Registered(Ok(9))) else {
             panic!("a heartbeat follows the registration");
         };
-        assert_eq!((said.broker_epoch, said.want_fence), (9, false));
+        assert_eq!((sent.broker_epoch, sent.want_fence), (9, false));
     }
 }
 
@@ -179,8 +179,8 @@ fn a_stop_does_not_wait_for_ever_nor_for_nobody_nor_twice() {
             (3500, Input::Unanswered, None, State::ShuttingDown, None),
         ],
     ];
-    for story in table {
-        check(&mut running(), story);
+    for events in table {
+        check(&mut running(), events);
     }
     let mut starting = Lifecycle::new(SETTINGS);
     check(
@@ -199,8 +199,8 @@ fn a_failed_log_directory_is_told_at_once_and_ever_after() {
     let id = Uuid::from_u128(5);
     for ms in [300, 4000] {
         let input = if ms == 300 { Input::LogDirFailed(id) } else { Input::Deadline };
-        let Some(Output::Heartbeat(said)) = broker.step(Timestamp(ms), input) else { panic!("no heartbeat") };
-        assert_eq!(said.offline_log_dirs, BTreeSet::from([id]));
+        let Some(Output::Heartbeat(sent)) = broker.step(Timestamp(ms), input) else { panic!("no heartbeat") };
+        assert_eq!(sent.offline_log_dirs, BTreeSet::from([id]));
         assert_eq!(broker.step(Timestamp(ms), Input::LogDirFailed(id)), None);
         assert_eq!(broker.step(Timestamp(ms), Input::Heartbeat(Ok(UNFENCED))), None);
     }

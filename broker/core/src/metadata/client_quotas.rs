@@ -1,7 +1,7 @@
-//! Client quotas as the metadata log holds them.
+//! Client quotas as stored in the metadata log.
 //!
-//! An entity says by type whom a quota is for: `user`, `client-id`, both of them, or `ip`. `None` in place of a name is
-//! the default for all names. Types and keys that nothing here acts on are kept, so that snapshots carry them on.
+//! A quota applies to an entity with the types `user`, `client-id`, both of these, or `ip`. A name of `None` is the default for
+//! all names. Unknown types and keys are retained, so that snapshots include them.
 
 use std::collections::BTreeMap;
 
@@ -10,33 +10,33 @@ use imbl::OrdMap;
 use milena_protocol::messages::metadata_records::client_quota_record::EntityData;
 use milena_protocol::messages::metadata_records::{ClientQuotaRecord, MetadataRecord};
 
-/// Names by type.
+/// Maps each entity type to a name, or to `None` for the default.
 pub type QuotaEntity = BTreeMap<ByteString, Option<ByteString>>;
-/// Values by key.
+/// Maps each quota key to its value.
 pub type QuotaValues = OrdMap<ByteString, f64>;
 
-/// The quotas of every entity that has some.
+/// The quotas of all entities.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClientQuotas(OrdMap<QuotaEntity, QuotaValues>);
 
 impl ClientQuotas {
-    /// The quotas of `entity`.
+    /// Returns the quotas of `entity`.
     pub fn of(&self, entity: &QuotaEntity) -> Option<&QuotaValues> {
         self.0.get(entity)
     }
 
-    /// Every entity with its quotas.
+    /// Iterates over all entities and their quotas.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &QuotaValues)> {
         self.0.iter()
     }
 
-    /// Whether anything differs from `other`. Costs are proportional to what does.
+    /// Returns true if any quota differs from `other`. The cost is proportional to the size of the difference.
     pub(super) fn differs(&self, other: &Self) -> bool {
         self.0.diff(&other.0).next().is_some()
     }
 
     pub(super) fn replay(&mut self, record: &ClientQuotaRecord) {
-        // Copies: the image outlives the read of the log that names are slices of.
+        // Copy the names, so that the image does not keep the log's read buffer in memory.
         let owned = |text: &ByteString| ByteString::from(&**text);
         let names = record.entity.iter();
         let entity: QuotaEntity =
@@ -61,7 +61,7 @@ impl ClientQuotas {
     }
 }
 
-/// The record that sets a quota, or removes it.
+/// Returns the record that sets a quota, or removes it if `value` is `None`.
 pub(crate) fn quota_record(entity: &QuotaEntity, key: &ByteString, value: Option<f64>) -> ClientQuotaRecord {
     let names =
         entity.iter().map(|(kind, name)| EntityData { entity_type: kind.clone(), entity_name: name.clone() });

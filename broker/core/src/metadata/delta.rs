@@ -1,4 +1,4 @@
-//! What differs between two images: what a broker has to act on.
+//! The differences between two metadata images that a broker must act on.
 
 use bytestring::ByteString;
 use imbl::ordmap::DiffItem;
@@ -6,26 +6,26 @@ use milena_protocol::NodeId;
 
 use super::{ConfigResource, MetadataImage, ResourceType, TopicImage};
 
-/// The difference between two images. Costs are proportional to what differs.
+/// The difference between two images. The cost of computing it is proportional to its size.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MetadataDelta {
-    /// Topics that are gone, as they were. A topic deleted and created again under the same name is here and in
+    /// Deleted topics, in their old state. A topic that was recreated under the same name appears both here and in
     /// `created_topics`.
     pub deleted_topics: Vec<TopicImage>,
     /// Topics that are new.
     pub created_topics: Vec<TopicImage>,
-    /// Topics of which some partition was added or changed, before and after.
+    /// The old and new state of each topic with added or changed partitions.
     pub changed_topics: Vec<(TopicImage, TopicImage)>,
     /// Resources whose values changed.
     pub changed_configs: Vec<ConfigResource>,
     /// Brokers that were registered, changed or removed.
     pub changed_brokers: Vec<NodeId>,
-    /// Whether quotas of clients changed.
+    /// Whether any client quota changed.
     pub quotas_changed: bool,
 }
 
 impl MetadataDelta {
-    /// What one has to do to get from `old` to `new`.
+    /// Computes the changes from `old` to `new`.
     pub fn between(old: &MetadataImage, new: &MetadataImage) -> Self {
         let mut delta = Self::default();
         for difference in old.topics.diff(&new.topics) {
@@ -37,7 +37,7 @@ impl MetadataDelta {
         delta
     }
 
-    /// Whether nothing a broker acts on differs.
+    /// Returns true if the delta has no changes.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -50,7 +50,7 @@ impl MetadataDelta {
             .map(|resource| &resource.name)
     }
 
-    /// Whether a configuration of brokers changed, which every topic's may follow.
+    /// Returns true if a broker configuration changed. This may affect the defaults of every topic.
     pub fn broker_configs_changed(&self) -> bool {
         self.changed_configs.iter().any(|resource| resource.resource_type == ResourceType::Broker)
     }

@@ -1,4 +1,4 @@
-//! Log directories as the metadata knows them: ids that stand for no directory, and which ones of a broker are at hand.
+//! Log directories in the metadata: the reserved directory ids, and checks for online directories.
 //!
 //! Source: KIP-858; `DirectoryId` of Apache Kafka.
 
@@ -6,28 +6,29 @@ use milena_protocol::{NodeId, Uuid};
 
 use super::{BrokerImage, MetadataImage, PartitionImage};
 
-/// Nobody has said where the replica is: its record is older than KIP-858.
+/// The replica's directory is unknown, because its record predates KIP-858.
 pub const MIGRATING: Uuid = Uuid::nil();
 /// The broker has not decided yet where to put the replica.
 pub const UNASSIGNED: Uuid = Uuid::from_u128(1);
-/// The log of the replica is gone, or in a directory that is offline, it is not known which.
+/// The replica's log is lost or is in an unidentified offline directory.
 pub const LOST: Uuid = Uuid::from_u128(2);
-/// The replica has its log, but cannot serve it or cannot append to it. Apache Kafka takes this id and the next one for
-/// directories that are offline.
+/// The replica's log exists but cannot be read or appended to. Apache Kafka treats this id and [`INCOMPLETE`] as offline
+/// directories.
 pub const CLOSED: Uuid = Uuid::from_u128(98);
-/// The log of the replica has lost committed records. The broker names its directory again once it sees this id.
+/// The replica's log has lost committed records. When the broker sees this id, it reports the real directory again.
 pub const INCOMPLETE: Uuid = Uuid::from_u128(99);
 
-/// Ids below are reserved.
+/// Ids below this value are reserved.
 const RESERVED: u128 = 100;
 
-/// Whether no directory may have the id `directory`.
+/// Returns true if `directory` is a reserved id, which no real directory may have.
 pub fn is_reserved(directory: Uuid) -> bool {
     directory.as_u128() < RESERVED
 }
 
 impl BrokerImage {
-    /// Whether a replica in `directory` of this broker can be used. A broker that named no directories has all it needs.
+    /// Returns true if a replica in `directory` is usable. If the broker registered no directories, all real directories count as
+    /// online.
     pub fn has_online(&self, directory: Uuid) -> bool {
         match directory {
             UNASSIGNED | MIGRATING => true,
@@ -36,26 +37,26 @@ impl BrokerImage {
         }
     }
 
-    /// Whether some directory of this broker takes new replicas.
+    /// Returns true if at least one directory of this broker accepts new replicas.
     pub fn takes_replicas(&self) -> bool {
         let cordoned = self.cordoned_log_dirs.as_deref().unwrap_or_default();
         self.log_dirs.is_empty() || self.log_dirs.iter().any(|directory| !cordoned.contains(directory))
     }
 
-    /// Whether this broker may lead: neither fenced nor on its way out.
+    /// Returns true if this broker may lead, which means that it is neither fenced nor in controlled shutdown.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
 }
 
 impl PartitionImage {
-    /// Where the replica of `node` is; `None` if it has none.
+    /// Returns the directory of the replica on `node`, or `None` if the broker has no replica.
     pub fn directory(&self, node: NodeId) -> Option<Uuid> {
-        let place = self.replicas.iter().position(|replica| *replica == node)?;
-        Some(self.directories.get(place).copied().unwrap_or(MIGRATING))
+        let position = self.replicas.iter().position(|replica| *replica == node)?;
+        Some(self.directories.get(position).copied().unwrap_or(MIGRATING))
     }
 
-    /// Whether the log of the replica of `node` is gone for a broker that has only the directories `present`.
+    /// Returns true if the replica on `node` has lost its log, given that the broker has only the directories `present`.
     pub fn is_lost_without(&self, node: NodeId, present: &[Uuid]) -> bool {
         let directory = self.directory(node);
         directory.is_some_and(|directory| {
@@ -63,19 +64,20 @@ impl PartitionImage {
         })
     }
 
-    /// Whether replicas come or go.
+    /// Returns true if a reassignment is in progress.
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// Whether the first replica leads.
+    /// Returns true if the first replica is the leader.
     pub fn has_preferred_leader(&self) -> bool {
         self.replicas.first() == Some(&self.leader)
     }
 }
 
 impl MetadataImage {
-    /// Where a new replica goes on the broker `node`: its only directory, or wherever it decides.
+    /// Returns the directory for a new replica on `node`: the broker's only directory, or a reserved id if the broker must
+    /// choose.
     pub fn default_directory(&self, node: NodeId) -> Uuid {
         match self.broker(node).map(|broker| broker.log_dirs.as_slice()) {
             Some([]) => MIGRATING,

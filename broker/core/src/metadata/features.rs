@@ -1,15 +1,15 @@
-//! Feature levels: what this version can do, what a new cluster finalizes, and what a cluster of Apache Kafka may have
-//! finalized before it came here.
+//! Feature levels: those that this version supports, those that a new cluster finalizes, and those that a cluster migrated from
+//! Apache Kafka may have.
 //!
-//! A feature is supported only when it is built: clients turn protocols on by what is finalized. Levels that are known
-//! but not built are kept in the metadata and told to nobody; records that they govern are kept too.
+//! A feature is supported only if it is implemented, because clients enable protocols based on the finalized levels. Levels that
+//! are known but not implemented stay in the metadata and are not advertised. Their records are retained too.
 
 use std::ops::RangeInclusive;
 
 /// A feature and the levels that are supported.
 #[derive(Debug, Clone)]
 pub struct Feature {
-    /// Its name in FeatureLevelRecord and ApiVersions.
+    /// The feature name in FeatureLevelRecord and ApiVersions.
     pub name: &'static str,
     /// The supported levels.
     pub levels: RangeInclusive<i16>,
@@ -17,26 +17,26 @@ pub struct Feature {
     pub initial: i16,
 }
 
-/// The name of the feature that numbers the metadata records.
+/// The feature that versions the metadata records.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// 4.3-IV0.
 pub const METADATA_VERSION_LEVEL: i16 = 30;
-/// The name of the feature that numbers the quorum's own records; its level is a control record.
+/// The feature that versions the quorum's control records. Its level is stored in a control record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
-/// The name of the feature that keeps replicas eligible that left the ISR (KIP-966).
+/// The feature that enables eligible leader replicas (KIP-966).
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.version";
 
-/// The name of the feature that numbers the protocol of transactions (KIP-890).
+/// The feature that versions the transaction protocol (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// The name of the feature that turns consumer groups on (KIP-848).
+/// The feature that enables consumer groups (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
-/// The name of the feature that turns share groups on (KIP-932).
+/// The feature that enables share groups (KIP-932).
 pub const SHARE_VERSION: &str = "share.version";
 
-/// Every feature that is built.
+/// All implemented features.
 pub const SUPPORTED: &[Feature] = &[
     Feature {
         name: METADATA_VERSION,
@@ -50,7 +50,7 @@ pub const SUPPORTED: &[Feature] = &[
     Feature { name: SHARE_VERSION, levels: 0..=1, initial: 1 },
 ];
 
-/// Every feature of Kafka 4.3 and its highest level. Those that are not built may be lowered to level 0.
+/// All features of Kafka 4.3 with their highest levels. Features that are not implemented may be lowered to level 0.
 pub const KNOWN: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (KRAFT_VERSION, 1),
@@ -61,16 +61,16 @@ pub const KNOWN: &[(&str, i16)] = &[
     ("streams.version", 1),
 ];
 
-/// Whether this version does what the feature promises at `level`.
+/// Returns true if this version implements the feature at `level`.
 pub fn is_supported(name: &str, level: i16) -> bool {
     SUPPORTED.iter().any(|feature| feature.name == name && feature.levels.contains(&level))
 }
 
-/// Whether a cluster may come with the feature at `level`: it is supported, or Kafka 4.3 knows it and it can be kept
-/// without being served. Levels of the metadata records themselves must be supported.
+/// Returns true if Milena can run a cluster with the feature at `level`. The level must be supported, or known to Kafka 4.3 and
+/// safe to retain without implementing it. `metadata.version` must always be supported.
 pub fn is_acceptable(name: &str, level: i16) -> bool {
-    let is_kept = |(known, max): &(&str, i16)| {
+    let is_retainable = |(known, max): &(&str, i16)| {
         *known == name && (0..=*max).contains(&level) && ![METADATA_VERSION, KRAFT_VERSION].contains(known)
     };
-    is_supported(name, level) && name != KRAFT_VERSION || KNOWN.iter().any(is_kept)
+    is_supported(name, level) && name != KRAFT_VERSION || KNOWN.iter().any(is_retainable)
 }

@@ -33,30 +33,30 @@ pub struct MetadataImage {
 /// A registered broker.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BrokerImage {
-    /// Its node id.
+    /// The node id.
     pub id: NodeId,
-    /// The offset of its registration.
+    /// The broker epoch, which is the offset of the registration record.
     pub epoch: i64,
     /// Changes with every start of the process.
     pub incarnation_id: Uuid,
-    /// Where each of its listeners is reached.
+    /// The address of each listener.
     pub endpoints: Vec<Endpoint>,
-    /// Feature, lowest and highest supported level.
+    /// Each feature's name with its lowest and highest supported level.
     pub features: Vec<(ByteString, i16, i16)>,
-    /// Its rack or zone.
+    /// The broker's rack or zone.
     pub rack: Option<ByteString>,
-    /// Whether it must not lead nor be told to clients.
+    /// Whether the broker is fenced. A fenced broker must not lead and is not advertised to clients.
     pub fenced: bool,
-    /// Whether it is on its way out.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Ids of its log directories.
+    /// The ids of the broker's log directories.
     pub log_dirs: Vec<Uuid>,
-    /// Ids of its log directories that get no new replicas; `None` until it has said so.
+    /// The ids of the log directories that accept no new replicas. `None` until the broker has reported them.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
 }
 
 impl BrokerImage {
-    /// Where its listener called `listener` is reached.
+    /// Returns the address of the listener called `listener`.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.name == listener)
     }
@@ -67,62 +67,62 @@ impl BrokerImage {
 pub struct Endpoint {
     /// The listener's name.
     pub name: ByteString,
-    /// Host to dial.
+    /// The host to connect to.
     pub host: ByteString,
-    /// Port to dial.
+    /// The port to connect to.
     pub port: u16,
-    /// 0 is PLAINTEXT.
+    /// The security protocol id. 0 is PLAINTEXT.
     pub security_protocol: i16,
 }
 
 /// A topic with its partitions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicImage {
-    /// Its name.
+    /// The topic name.
     pub name: ByteString,
-    /// Its id; a topic created again under the same name has another one.
+    /// The topic id. A topic that is recreated under the same name gets a new id.
     pub id: TopicId,
     pub(super) partitions: OrdMap<PartitionIndex, PartitionImage>,
 }
 
 impl TopicImage {
-    /// Whether clients are told that it is internal.
+    /// Returns true if the topic is reported to clients as internal.
     pub fn is_internal(&self) -> bool {
         topic_name::is_internal(&self.name)
     }
 
-    /// Its partitions by index.
+    /// Iterates over the partitions in index order.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &PartitionImage)> {
         self.partitions.iter().map(|(index, partition)| (*index, partition))
     }
 
-    /// One of its partitions.
+    /// Returns the partition with this index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionImage> {
         self.partitions.get(&index)
     }
 
-    /// How many there are.
+    /// Returns the number of partitions.
     pub fn partition_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
     }
 
-    /// The number of replicas of its first partition.
+    /// Returns the number of replicas of the first partition.
     pub fn replication_factor(&self) -> i16 {
         let first = self.partitions.values().next();
         first.and_then(|partition| i16::try_from(partition.replicas.len()).ok()).unwrap_or(-1)
     }
 }
 
-/// A partition's replicas and who leads it.
+/// A partition's replicas and leader.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartitionImage {
     /// Brokers that have a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// Replicas that are in sync.
     pub isr: Vec<NodeId>,
-    /// Replicas on their way out of a reassignment.
+    /// The replicas that a reassignment is removing.
     pub removing_replicas: Vec<NodeId>,
-    /// Replicas on their way in.
+    /// The replicas that a reassignment is adding.
     pub adding_replicas: Vec<NodeId>,
     /// Replicas that may still become leader without losing records (KIP-966).
     pub eligible_leader_replicas: Vec<NodeId>,
@@ -130,26 +130,26 @@ pub struct PartitionImage {
     pub last_known_elr: Vec<NodeId>,
     /// Log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
-    /// Who leads; -1 for nobody.
+    /// The leader, or -1 if there is none.
     pub leader: NodeId,
     /// 1 while a leader recovers from an unclean election.
     pub leader_recovery_state: i8,
-    /// Grows with every leader.
+    /// Increases with every leader change.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with every change.
+    /// Increases with every change of the partition.
     pub partition_epoch: i32,
 }
 
-/// What a configuration belongs to.
+/// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// The kind.
+    /// The resource type.
     pub resource_type: ResourceType,
     /// The topic, the broker's id or the group; empty for all brokers.
     pub name: ByteString,
 }
 
-/// Kinds of resources that have configurations, with their numbers on the wire.
+/// The types of resources that have configurations. The values are the wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum ResourceType {
@@ -166,7 +166,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// The kind of the number `code`.
+    /// Returns the resource type for a wire code.
     pub fn from_code(code: i8) -> Option<Self> {
         [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group]
             .into_iter()
@@ -175,7 +175,7 @@ impl ResourceType {
 }
 
 impl ConfigResource {
-    /// The resource of a kind and a name.
+    /// Creates a resource from its type and name.
     pub fn new(resource_type: ResourceType, name: impl Into<ByteString>) -> Self {
         Self { resource_type, name: name.into() }
     }
@@ -197,69 +197,69 @@ impl MetadataImage {
         self.next_offset
     }
 
-    /// Every registered broker by id, fenced ones too.
+    /// Iterates over all registered brokers in id order, including fenced ones.
     pub fn brokers(&self) -> impl Iterator<Item = &BrokerImage> {
         self.brokers.values()
     }
 
-    /// The broker `id`.
+    /// Returns the broker with this id.
     pub fn broker(&self, id: NodeId) -> Option<&BrokerImage> {
         self.brokers.get(&id)
     }
 
-    /// Every registered controller by id.
+    /// Iterates over all registered controllers in id order.
     pub fn controllers(&self) -> impl Iterator<Item = &RegisterControllerRecord> {
         self.controllers.values()
     }
 
-    /// Every topic by name.
+    /// Iterates over all topics in name order.
     pub fn topics(&self) -> impl Iterator<Item = &TopicImage> {
         self.topics.values()
     }
 
-    /// Every topic whose name is `name` or sorts after it.
+    /// Iterates over the topics whose name is `name` or sorts after it.
     pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &TopicImage> {
         self.topics
             .range::<_, str>((std::ops::Bound::Included(name), std::ops::Bound::Unbounded))
             .map(|(_, topic)| topic)
     }
 
-    /// The topic called `name`.
+    /// Returns the topic called `name`.
     pub fn topic(&self, name: &str) -> Option<&TopicImage> {
         self.topics.get(name)
     }
 
-    /// The topic of `id`.
+    /// Returns the topic with this id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&TopicImage> {
         self.topic_names.get(&id).and_then(|name| self.topics.get(name))
     }
 
-    /// A partition by its topic's name.
+    /// Returns a partition by topic name and index.
     pub fn partition(&self, topic: &str, index: PartitionIndex) -> Option<&PartitionImage> {
         self.topic(topic)?.partition(index)
     }
 
-    /// Who leads a partition, if anybody does.
+    /// Returns the leader of a partition, if it has one.
     pub fn leader(&self, topic: &str, index: PartitionIndex) -> Option<NodeId> {
         self.partition(topic, index).map(|partition| partition.leader).filter(|leader| leader.0 >= 0)
     }
 
-    /// Where a broker that may be told to clients is reached.
+    /// Returns the address of a broker's listener, unless the broker is fenced.
     pub fn endpoint(&self, node: NodeId, listener: &str) -> Option<&Endpoint> {
         self.broker(node).filter(|broker| !broker.fenced)?.endpoint(listener)
     }
 
-    /// The values set on `resource`.
+    /// Returns the values that are set on `resource`.
     pub fn config(&self, resource: &ConfigResource) -> Option<&Values> {
         self.configs.get(resource)
     }
 
-    /// Every resource that has values.
+    /// Iterates over all resources that have configuration values.
     pub fn configs(&self) -> impl Iterator<Item = (&ConfigResource, &Values)> {
         self.configs.iter()
     }
 
-    /// What is configured for `resource` as seen by the broker `node`.
+    /// Returns the configuration layers of `resource` on the broker `node`.
     pub fn layers<'a>(
         &'a self,
         node: NodeId,
@@ -275,58 +275,58 @@ impl MetadataImage {
         }
     }
 
-    /// Everything the topic called `name` is configured with on the broker `node`.
+    /// Returns the effective configuration of the topic `name` on the broker `node`.
     pub fn topic_config(&self, node: NodeId, name: &str, file: &Properties) -> TopicConfig {
         let topic = ConfigResource::new(ResourceType::Topic, name);
         effective::TopicConfig::resolve(&self.layers(node, Some(&topic), file))
     }
 
-    /// The finalized level of each feature.
+    /// Returns the finalized level of each feature.
     pub fn features(&self) -> &OrdMap<ByteString, i16> {
         &self.features
     }
 
-    /// Grows with every change of a feature level; -1 while there is none.
+    /// Returns the features epoch, which increases with every level change. It is -1 if no feature is finalized.
     pub fn features_epoch(&self) -> i64 {
         if self.features.is_empty() { -1 } else { self.features_epoch }
     }
 
-    /// What the cluster keeps of a user's password, by Kafka's number of the mechanism.
+    /// Returns a user's SCRAM credential. `mechanism` is Kafka's code for the SCRAM mechanism.
     pub fn credential(&self, user: &str, mechanism: i8) -> Option<&UserScramCredentialRecord> {
         self.kept.credential(user, mechanism)
     }
 
-    /// Every password, by user.
+    /// Iterates over all SCRAM credentials in user order.
     pub fn credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord> {
         self.kept.credentials()
     }
 
-    /// The rules of access control.
+    /// Returns the ACL index used for authorization.
     pub fn rules(&self) -> &Rules {
         &self.rules
     }
 
-    /// The same as they were made.
+    /// Iterates over the records of all ACLs.
     pub fn rule_records(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
         self.kept.rules()
     }
 
-    /// The quotas of clients.
+    /// Returns the client quotas.
     pub fn quotas(&self) -> &ClientQuotas {
         &self.quotas
     }
 
-    /// The delegation token with this id.
+    /// Returns the delegation token with this id.
     pub fn token(&self, id: &str) -> Option<&DelegationTokenRecord> {
         self.kept.token(id)
     }
 
-    /// Every delegation token, by id.
+    /// Iterates over all delegation tokens in id order.
     pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
         self.kept.tokens()
     }
 
-    /// The first producer id that no broker has been given.
+    /// Returns the first producer id that has not been allocated to a broker.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id
     }

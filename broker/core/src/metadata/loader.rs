@@ -1,11 +1,11 @@
-//! The loader: replays the log and publishes only what lies outside an open metadata transaction (KIP-868).
+//! Replays the metadata log and publishes only the changes that are not part of an open metadata transaction (KIP-868).
 //!
-//! | record | outside | inside |
+//! | record | outside a transaction | inside a transaction |
 //! |---|---|---|
-//! | BeginTransactionRecord | remembers the image | error |
-//! | EndTransactionRecord | error | publishes everything since |
-//! | AbortTransactionRecord | error | returns to the remembered image |
-//! | others | published at once | hidden until the end |
+//! | BeginTransactionRecord | saves the image | error |
+//! | EndTransactionRecord | error | publishes all changes of the transaction |
+//! | AbortTransactionRecord | error | restores the saved image |
+//! | others | published immediately | hidden until the transaction ends |
 
 use milena_protocol::Offset;
 use milena_protocol::messages::metadata_records::MetadataRecord;
@@ -45,22 +45,22 @@ impl MetadataLoader {
         self.current.replay(offset, record)
     }
 
-    /// Moves over a batch that holds no metadata record, such as a control batch.
+    /// Skips a batch that contains no metadata records, such as a control batch.
     pub fn skip_to(&mut self, next_offset: Offset) {
         self.current.skip_to(next_offset);
     }
 
-    /// Everything that was replayed, open transaction included.
+    /// Returns the image with all replayed records, including those of an open transaction.
     pub fn current(&self) -> &MetadataImage {
         &self.current
     }
 
-    /// What brokers may see.
+    /// Returns the image that brokers may use, which excludes an open transaction.
     pub fn published(&self) -> &MetadataImage {
         self.before.as_ref().unwrap_or(&self.current)
     }
 
-    /// Whether a transaction was begun and not ended: a former controller did not finish it.
+    /// Returns true if a transaction is open, for example because a previous controller did not finish it.
     pub fn is_in_transaction(&self) -> bool {
         self.before.is_some()
     }

@@ -1,4 +1,4 @@
-//! Replay: one record of the metadata log into the image. Nothing else changes an image.
+//! Applies records of the metadata log to the image. This is the only code that changes an image.
 
 use bytestring::ByteString;
 use milena_protocol::messages::metadata_records::{
@@ -16,27 +16,27 @@ use super::image::{
 /// The leader of a PartitionChangeRecord that does not change the leader.
 const NO_LEADER_CHANGE: i32 = -2;
 
-/// A record that does not fit what came before it: the log is not one this cluster wrote.
+/// A record that is inconsistent with the earlier records, which means that this cluster did not write the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("metadata record {record} at offset {offset}: {reason}")]
 pub struct ReplayError {
     /// The record's type.
     pub record: &'static str,
-    /// Where it stands.
+    /// The record's offset.
     pub offset: Offset,
-    /// What does not fit.
+    /// The inconsistency.
     pub reason: String,
 }
 
 impl MetadataImage {
-    /// Replays the record at `offset`. On an error the image is as it was.
+    /// Replays the record at `offset`. On an error, the image is unchanged.
     pub fn replay(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), ReplayError> {
         self.apply(offset, record).map_err(|reason| ReplayError { record: record.name(), offset, reason })?;
         self.next_offset = Offset(offset.0 + 1);
         Ok(())
     }
 
-    /// Moves over a batch that holds no metadata record, such as a control batch.
+    /// Skips a batch that contains no metadata records, such as a control batch.
     pub fn skip_to(&mut self, next_offset: Offset) {
         self.next_offset = next_offset;
     }
@@ -72,9 +72,9 @@ impl MetadataImage {
             | MetadataRecord::BeginTransactionRecord(_)
             | MetadataRecord::EndTransactionRecord(_)
             | MetadataRecord::AbortTransactionRecord(_) => {}
-            MetadataRecord::AccessControlEntryRecord(rule) => {
-                self.forget_rule(rule.id);
-                self.rules.add(rule);
+            MetadataRecord::AccessControlEntryRecord(acl) => {
+                self.forget_rule(acl.id);
+                self.rules.add(acl);
                 self.kept.replay(record);
             }
             MetadataRecord::RemoveAccessControlEntryRecord(removed) => {
@@ -82,14 +82,14 @@ impl MetadataImage {
                 self.kept.replay(record);
             }
             MetadataRecord::ClientQuotaRecord(record) => self.quotas.replay(record),
-            kept => self.kept.replay(kept),
+            other => self.kept.replay(other),
         }
         Ok(())
     }
 
     fn forget_rule(&mut self, id: Uuid) {
-        if let Some(rule) = self.kept.rule(id).cloned() {
-            self.rules.remove(&rule);
+        if let Some(acl) = self.kept.rule(id).cloned() {
+            self.rules.remove(&acl);
         }
     }
 
@@ -122,14 +122,14 @@ impl MetadataImage {
     fn change_broker(&mut self, id: i32, epoch: i64) -> Result<&mut BrokerImage, String> {
         let broker = self.brokers.get_mut(&NodeId(id)).ok_or_else(|| unknown_broker(id))?;
         if broker.epoch != epoch {
-            return Err(format!("broker {id} has epoch {}, the record names {epoch}", broker.epoch));
+            return Err(format!("broker {id} has epoch {}, but the record has epoch {epoch}", broker.epoch));
         }
         Ok(broker)
     }
 
     fn change_registration(&mut self, record: &BrokerRegistrationChangeRecord) -> Result<(), String> {
         let broker = self.change_broker(record.broker_id, record.broker_epoch)?;
-        // -1 unfences, 1 fences, 0 leaves it.
+        // -1 unfences, 1 fences, and 0 means no change.
         match record.fenced {
             0 => {}
             change => broker.fenced = change > 0,
@@ -244,7 +244,7 @@ impl MetadataImage {
 
     fn set_feature(&mut self, offset: Offset, record: &FeatureLevelRecord) {
         self.features_epoch = offset.0;
-        // Apache Kafka once wrote that level by mistake; the one that counts is in a control record.
+        // Apache Kafka once wrote this level as a metadata record by mistake. The real level is in a control record.
         if *record.name == *KRAFT_VERSION {
             return;
         }
@@ -257,7 +257,7 @@ impl MetadataImage {
 }
 
 impl PartitionImage {
-    /// Makes the change of `record`.
+    /// Applies a partition change record.
     pub(crate) fn change(&mut self, record: &PartitionChangeRecord) {
         for (field, change) in [
             (&mut self.isr, &record.isr),
@@ -280,19 +280,19 @@ impl PartitionImage {
         }
         if record.leader != NO_LEADER_CHANGE {
             self.leader = NodeId(record.leader);
-            // Java's integers wrap, and every node must come to the same epoch.
+            // Wrap as Java's integers do, because all nodes must compute the same epoch.
             self.leader_epoch.0 = self.leader_epoch.0.wrapping_add(1);
         }
         self.partition_epoch = self.partition_epoch.wrapping_add(1);
     }
 }
 
-/// A copy: the image outlives the request, or the read of the log, that a name would be a slice of.
+/// Copies the string, so that the image does not keep a request or log buffer in memory.
 fn owned(text: &ByteString) -> ByteString {
     ByteString::from(&**text)
 }
 
-/// Records older than KIP-858 say nothing of directories.
+/// Returns one directory per replica. Records that predate KIP-858 have no directories, so all replicas get `MIGRATING`.
 fn placed(directories: Vec<Uuid>, replicas: usize) -> Vec<Uuid> {
     if directories.iter().all(|directory| *directory == MIGRATING) {
         return vec![MIGRATING; replicas];

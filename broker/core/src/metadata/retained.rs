@@ -1,5 +1,5 @@
-//! Records that are kept for snapshots and for whoever will act on them: ACLs, credentials, tokens, and records of
-//! types that this version does not know.
+//! Records that the image stores unchanged, for snapshots and for lookups: ACLs, SCRAM credentials, delegation tokens, and
+//! records of types that this version does not know.
 
 use bytestring::ByteString;
 use imbl::OrdMap;
@@ -9,23 +9,23 @@ use milena_protocol::messages::metadata_records::{
     ZkMigrationStateRecord,
 };
 
-/// What tells two kept records of one kind apart.
+/// Identifies a retained record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Acl(Uuid),
     Scram(ByteString, i8),
     Token(ByteString),
     ZkMigration,
-    /// In the order they came: what they say of each other is not known.
+    /// An unknown record, numbered in log order because it is not known which records replace each other.
     Unknown(usize),
 }
 
-/// Kept records by what they are about; a later record replaces or removes an earlier one.
+/// Retained records by key. A later record replaces or removes an earlier one with the same key.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Kept(OrdMap<Key, MetadataRecord>);
 
 impl Kept {
-    /// Takes `record` if it is one of the kept kinds.
+    /// Applies `record` if it has one of the retained types.
     pub(super) fn replay(&mut self, record: &MetadataRecord) {
         let (key, removes) = match record {
             MetadataRecord::AccessControlEntryRecord(acl) => (Key::Acl(acl.id), false),
@@ -94,7 +94,7 @@ impl Kept {
 }
 
 fn as_rule(record: &MetadataRecord) -> Option<&AccessControlEntryRecord> {
-    if let MetadataRecord::AccessControlEntryRecord(rule) = record { Some(rule) } else { None }
+    if let MetadataRecord::AccessControlEntryRecord(acl) = record { Some(acl) } else { None }
 }
 
 fn as_credential(record: &MetadataRecord) -> Option<&UserScramCredentialRecord> {

@@ -1,4 +1,4 @@
-//! The image as records: what a snapshot of it holds. Replaying them into an empty image gives the image again.
+//! Converts an image to the records of a snapshot. Replaying these records into an empty image restores the image.
 
 use milena_protocol::messages::metadata_records::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
@@ -10,7 +10,7 @@ use milena_protocol::{NodeId, PartitionIndex, TopicId};
 use super::{BrokerImage, MetadataImage, PartitionImage, features::METADATA_VERSION};
 
 impl MetadataImage {
-    /// The records of a snapshot, `metadata.version` first as Kafka wants it.
+    /// Returns the records of a snapshot. `metadata.version` comes first, as Kafka requires.
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let level = |(name, level): (&bytestring::ByteString, &i16)| {
@@ -78,7 +78,7 @@ fn broker_record(broker: &BrokerImage) -> MetadataRecord {
     .into()
 }
 
-/// The record that sets a partition to `partition`.
+/// Returns the record that stores the complete state of `partition`.
 pub(crate) fn partition_record(
     topic: TopicId,
     index: PartitionIndex,

@@ -81,12 +81,12 @@ fn removing_a_topic_removes_its_configuration() {
 fn a_record_that_does_not_fit_is_an_error_and_changes_nothing() {
     let mut image = replay(&[topic("a", TOPIC)]);
     let before = image.clone();
-    let misfits: [MetadataRecord; 3] = [
+    let invalid: [MetadataRecord; 3] = [
         partition(Uuid::from_u128(9), 0),
         topic("a", Uuid::from_u128(9)),
         FenceBrokerRecord { id: 9, epoch: 1 }.into(),
     ];
-    for record in misfits {
+    for record in invalid {
         assert!(image.replay(Offset(1), &record).is_err());
         assert_eq!(image, before);
     }

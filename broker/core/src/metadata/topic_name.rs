@@ -1,6 +1,6 @@
-//! The rules for topic names, in the words of Kafka's refusals.
+//! Validation of topic names, with Kafka's error messages.
 
-/// Longest topic name, in characters.
+/// The maximum length of a topic name, in characters.
 pub const LENGTH_MAX: usize = 249;
 /// The topic of committed offsets and groups.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -8,15 +8,15 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic of share group state.
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
-/// The metadata log, which is no topic that anybody may create.
+/// The name of the metadata log. Clients cannot create a topic with this name.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Whether clients are told that the topic is internal.
+/// Returns true if the topic is reported to clients as internal.
 pub fn is_internal(name: &str) -> bool {
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE].contains(&name)
 }
 
-/// Checks `name`; the error is the message for the client.
+/// Validates a topic name. The error is the message for the client.
 pub fn validate(name: &str) -> Result<(), String> {
     let reason = if name.is_empty() {
         "the empty string is not allowed".to_owned()
@@ -32,8 +32,8 @@ pub fn validate(name: &str) -> Result<(), String> {
     Err(format!("Topic name is invalid: {reason}"))
 }
 
-/// What names of metrics make of a topic's name; `None` if they take it as it is. Two topics of one such name could not be
-/// told apart.
+/// Returns the name as it appears in metric names, where `.` becomes `_`. Returns `None` if it has neither character and so
+/// cannot collide. Metrics cannot distinguish two topics with the same result.
 pub fn in_metrics(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
@@ -47,13 +47,13 @@ mod tests {
         for good in ["a", "truck_gps", "ecommerce.order.event.created.v1", "...", &"a".repeat(249)] {
             assert_eq!(validate(good), Ok(()), "{good}");
         }
-        let refused = |name: &str| validate(name).expect_err("refused");
-        assert_eq!(refused(""), "Topic name is invalid: the empty string is not allowed");
-        assert_eq!(refused(".."), "Topic name is invalid: '..' is not allowed");
+        let error_text = |name: &str| validate(name).expect_err("rejected");
+        assert_eq!(error_text(""), "Topic name is invalid: the empty string is not allowed");
+        assert_eq!(error_text(".."), "Topic name is invalid: '..' is not allowed");
         let message = "Topic name is invalid: 'a b' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'";
-        assert_eq!(refused("a b"), message);
-        assert!(refused(&"a".repeat(250)).ends_with("is longer than the max allowed length 249"));
-        assert!(refused("grün").contains("other than ASCII"));
+        assert_eq!(error_text("a b"), message);
+        assert!(error_text(&"a".repeat(250)).ends_with("is longer than the max allowed length 249"));
+        assert!(error_text("grün").contains("other than ASCII"));
     }
 
     #[test]

@@ -1,21 +1,20 @@
-//! When a compacted log is worth cleaning, from which offset to which, and which of many is cleaned first.
+//! Decides when a compacted log needs cleaning, which offset range to clean, and which log to clean first.
 //!
 //! ```text
 //! first segment                first dirty             end                         log end
-//! |--- clean: one record a key ---|--- dirty, cleanable ---|--- not cleanable ---------|
+//! |--- clean: no duplicates ------|--- dirty, cleanable ---|--- not cleanable ---------|
 //! ```
 //!
-//! The dirty part begins where the last cleaning ended. It ends with the last segment that holds neither appends (the
-//! active one), nor records that are not committed, nor records younger than `min.compaction.lag.ms`. A log is due when
-//! the share of dirty bytes exceeds `min.cleanable.dirty.ratio`, or when a dirty record is older than
-//! `max.compaction.lag.ms`; the one with the largest share goes first. Source: `LogCleanerManager` and `LogToClean` of
-//! Apache Kafka, KIP-354.
+//! The dirty range starts where the last cleaning ended. It ends before the first segment that is active, has uncommitted
+//! records, or has records younger than `min.compaction.lag.ms`. A log is due if its ratio of dirty bytes exceeds
+//! `min.cleanable.dirty.ratio`, or if a dirty record is older than `max.compaction.lag.ms`. The due log with the highest ratio is
+//! cleaned first. Source: `LogCleanerManager` and `LogToClean` of Apache Kafka, KIP-354.
 
 use std::ops::Range;
 
 use milena_protocol::{Offset, Timestamp};
 
-/// What the topic says about cleaning.
+/// The compaction settings of a topic.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleaningPolicy {
     /// `min.cleanable.dirty.ratio`.
@@ -26,46 +25,46 @@ pub struct CleaningPolicy {
     pub lag_ms_max: i64,
 }
 
-/// What must be known of a segment.
+/// The properties of a segment that the cleaning plan needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentFacts {
-    /// Its first offset.
+    /// The segment's first offset.
     pub base_offset: Offset,
-    /// Its size in bytes.
+    /// The segment's size in bytes.
     pub size_bytes: u64,
-    /// Its largest timestamp.
+    /// The segment's largest timestamp.
     pub largest_timestamp: Timestamp,
-    /// The timestamp of its first batch, where a record may have become too old; -1 if it has none.
+    /// The timestamp of the first batch, used to check `max.compaction.lag.ms`. -1 if there is none.
     pub first_timestamp: Timestamp,
 }
 
-/// What must be known of a log.
+/// The properties of a log that the cleaning plan needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogFacts<'a> {
-    /// In order; the last one is appended to.
+    /// The segments in offset order. The last one is the active segment.
     pub segments: &'a [SegmentFacts],
     /// The first offset that can be read.
     pub start_offset: Offset,
     /// The offset of the next record.
     pub end_offset: Offset,
-    /// Below, everything is committed and every transaction decided.
+    /// The last stable offset. Below it, all records are committed and all transactions have ended.
     pub stable_offset: Offset,
-    /// Where the last cleaning ended, if there was one.
+    /// The offset at which the last cleaning ended, if any.
     pub cleaned_to: Option<Offset>,
 }
 
-/// A log that can be cleaned.
+/// The part of a log that can be cleaned.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CleaningPlan {
-    /// The dirty part; its end is the base of a segment that stays as it is.
+    /// The dirty offset range. Its end is the base offset of the first segment that is not cleaned.
     pub dirty: Range<Offset>,
-    /// Its share of the bytes up to its end.
+    /// The ratio of dirty bytes to all bytes up to the end of the dirty range.
     pub dirty_ratio: f64,
-    /// Worth cleaning now.
+    /// Whether the log should be cleaned now.
     pub is_due: bool,
 }
 
-/// What there is to clean in a log; `None` where there is nothing.
+/// Returns the cleaning plan for a log, or `None` if nothing can be cleaned.
 pub fn plan_cleaning(log: &LogFacts<'_>, policy: &CleaningPolicy, now: Timestamp) -> Option<CleaningPlan> {
     let (active, finished) = log.segments.split_last()?;
     let from = first_dirty(log);
@@ -89,20 +88,21 @@ pub fn plan_cleaning(log: &LogFacts<'_>, policy: &CleaningPolicy, now: Timestamp
     Some(CleaningPlan { dirty: from..end, dirty_ratio, is_due })
 }
 
-/// The plan that is due and has the largest share of dirty bytes.
+/// Returns the due plan with the highest dirty ratio.
 pub fn dirtiest<T>(plans: impl IntoIterator<Item = (T, CleaningPlan)>) -> Option<(T, CleaningPlan)> {
     let due = plans.into_iter().filter(|(_, plan)| plan.is_due);
     due.max_by(|(_, a), (_, b)| a.dirty_ratio.total_cmp(&b.dirty_ratio))
 }
 
-/// Where the last cleaning ended, unless records were deleted or lost meanwhile: then the log is cleaned from its start.
+/// Returns the offset at which the last cleaning ended. If that offset is no longer in the log because records were deleted or
+/// lost, returns the log start offset.
 fn first_dirty(log: &LogFacts<'_>) -> Offset {
     log.cleaned_to
         .filter(|offset| (log.start_offset..=log.end_offset).contains(offset))
         .unwrap_or(log.start_offset)
 }
 
-/// The segment that holds `offset`.
+/// Returns the index of the segment that contains `offset`.
 fn floor(segments: &[SegmentFacts], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
 }
@@ -115,7 +115,7 @@ mod tests {
     const ALWAYS: CleaningPolicy =
         CleaningPolicy { dirty_ratio_min: 0.0, lag_ms_min: 0, lag_ms_max: i64::MAX };
 
-    /// Segments of ten records and 100 bytes; the first is 1000 ms old, each one 100 ms younger than the one before.
+    /// Returns segments of ten records and 100 bytes each. The first is 1000 ms old, and each later one is 100 ms younger.
     fn mk_segments(count: i64) -> Vec<SegmentFacts> {
         let segment = |index: i64| SegmentFacts {
             base_offset: Offset(index * 10),
@@ -158,7 +158,7 @@ mod tests {
             dirty(&LogFacts { cleaned_to: Some(Offset(cleaned_to)), start_offset, ..log }, &ALWAYS)
         };
         assert_eq!(from(20, 0), Some((20, 40)));
-        assert_eq!(from(15, 0), Some((15, 40)), "inside a segment: the table of keys was full");
+        assert_eq!(from(15, 0), Some((15, 40)), "inside a segment: the offset map was full");
         assert_eq!(from(40, 0), None);
         assert_eq!(from(20, 30), Some((30, 40)), "records were deleted");
         assert_eq!(from(90, 0), Some((0, 40)), "records were lost");

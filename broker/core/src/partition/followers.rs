@@ -1,36 +1,36 @@
-//! What a leader knows of one follower: how far its log reaches, when it had caught up, which process it is.
+//! The leader's view of one follower: its log offsets, the time at which it was last caught up, and its broker epoch.
 //!
-//! A follower has caught up at a time `t` if one of its fetches asks for what was the leader's log end at `t`, or more.
-//! The fetch that reaches the end the leader had at the fetch before proves the time of that one: a follower that is
-//! always one small append behind is in sync all the same.
+//! A follower was caught up at time `t` if it fetches from an offset at or above the leader's log end offset at `t`. If a fetch
+//! reaches the log end offset that the leader had at the previous fetch, the follower was caught up at the time of that previous
+//! fetch. A follower that is always one small append behind therefore stays in sync.
 //!
 //! Source: `Replica` and `ReplicaState` of Apache Kafka, KIP-903.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 
-/// A broker that the metadata image counts as alive.
+/// A broker that is alive according to the metadata image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LiveBroker {
-    /// The epoch of its registration.
+    /// The broker epoch.
     pub epoch: i64,
-    /// Whether it is on its way out.
+    /// Whether the broker is in controlled shutdown.
     pub is_stopping: bool,
 }
 
-/// What a Fetch says about the follower that sent it.
+/// The follower's state as reported by one Fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerFetch {
-    /// Who fetches.
+    /// The follower's node id.
     pub node: NodeId,
-    /// The epoch of its registration; -1 where it does not say (before version 15).
+    /// The follower's broker epoch, or -1 if the request has none (before version 15).
     pub broker_epoch: i64,
-    /// Its log end.
+    /// The follower's log end offset.
     pub offset: Offset,
-    /// Its log start.
+    /// The follower's log start offset.
     pub log_start: Offset,
-    /// This leader's log end before it read for the fetch.
+    /// The leader's log end offset before it read the records for this fetch.
     pub leader_end: Offset,
-    /// The epoch in which it read.
+    /// The leader epoch in which the leader read the records.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -42,9 +42,9 @@ pub(super) struct Follower {
     pub(super) log_end: Offset,
     /// -1 before it has fetched.
     pub(super) log_start: Offset,
-    /// As its last fetch told it.
+    /// The broker epoch from the follower's last fetch.
     pub(super) broker_epoch: Option<i64>,
-    /// As the metadata image has it.
+    /// The broker's state in the metadata image, if it is alive.
     pub(super) live: Option<LiveBroker>,
     leader_end_at_fetch: Offset,
     fetched_at: Timestamp,
@@ -52,7 +52,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Nothing is known of it. In sync, it has the time that every follower has to fetch.
+    /// Creates the state of a follower that has not fetched yet. An in-sync follower gets the full lag time to send its first
+    /// fetch.
     pub(super) fn new(node: NodeId, is_in_sync: bool, now: Timestamp) -> Self {
         Self {
             node,
@@ -66,7 +67,7 @@ impl Follower {
         }
     }
 
-    /// The same leader leads in another epoch, from `log_end` on.
+    /// Resets the timers when the same leader starts a new epoch at `log_end`.
     pub(super) fn begin_epoch(&mut self, is_in_sync: bool, log_end: Offset, now: Timestamp) {
         let at = if is_in_sync { now } else { Timestamp(0) };
         (self.leader_end_at_fetch, self.fetched_at, self.caught_up_at) = (log_end, at, at);
@@ -89,12 +90,12 @@ impl Follower {
         Ok(())
     }
 
-    /// Has everything, or had it no longer than `lag_ms_max` ago.
+    /// Returns true if the follower has all records now, or had them at most `lag_ms_max` ago.
     pub(super) fn is_caught_up(&self, leader_end: Offset, now: Timestamp, lag_ms_max: i64) -> bool {
         self.log_end == leader_end || now.ms_since(self.caught_up_at) <= lag_ms_max
     }
 
-    /// Alive, staying, and the process that the image knows (KIP-903).
+    /// Returns true if the broker is alive, is not shutting down, and fetched with the broker epoch in the image (KIP-903).
     pub(super) fn may_be_in_sync(&self) -> bool {
         match (self.live, self.broker_epoch) {
             (Some(live), Some(epoch)) => !live.is_stopping && (epoch == -1 || epoch == live.epoch),

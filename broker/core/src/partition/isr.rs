@@ -1,17 +1,17 @@
-//! The in-sync replicas: who joins, who leaves, and what the controller said about it.
+//! The leader's side of ISR changes: expanding, shrinking, and handling the controller's response.
 //!
 //! | state | trigger | next |
 //! |---|---|---|
-//! | settled | a fetch shows a follower at the high watermark and at the start of the epoch | expanding: it counts at once |
-//! | settled | followers are behind for too long | shrinking: they count until the controller has agreed |
-//! | expanding, shrinking | the controller agrees | settled, with its ISR and partition epoch |
-//! | expanding, shrinking | INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED: it was not done | settled, as before |
-//! | expanding, shrinking | an error that says that this leader knows too little | stays, until the image brings a newer state |
-//! | expanding, shrinking | another error | stays, and asks again |
-//! | any | an image with a newer partition epoch or another leader | settled, as the image says |
+//! | settled | a follower has reached the high watermark and the start of the epoch | expanding; the follower counts immediately |
+//! | settled | followers lag for too long | shrinking; they count until the controller accepts the change |
+//! | expanding, shrinking | the controller accepts the change | settled, with the new ISR and partition epoch |
+//! | expanding, shrinking | INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED: not applied | settled, with the old ISR |
+//! | expanding, shrinking | an error that means that this leader's metadata is stale | unchanged until a newer image arrives |
+//! | expanding, shrinking | another error | unchanged; the request is retried |
+//! | any | an image with a newer partition epoch or another leader | settled, with the ISR of the image |
 //!
-//! While a change is under way the *maximal* ISR decides: the high watermark waits for everyone who may be in the ISR,
-//! whatever the controller has decided meanwhile.
+//! While a change is pending, the *maximal* ISR is used: the high watermark waits for every replica that may be in the ISR,
+//! whether or not the controller has accepted the change.
 //!
 //! Source: `Partition` of Apache Kafka, KIP-497, KIP-903.
 
@@ -20,48 +20,48 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
 use super::followers::{Follower, FollowerFetch};
 use super::{Leadership, Replica};
 
-/// An ISR that the controller is asked for.
+/// An ISR change to propose to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IsrProposal {
     /// The epoch of this leader.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that it builds upon.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: i32,
-    /// Each replica with the broker epoch of its last fetch; -1 where that is not known, as for this leader itself.
+    /// Each replica with the broker epoch of its last fetch. The epoch is -1 if it is unknown, and for the leader itself.
     pub isr: Vec<(NodeId, i64)>,
 }
 
-/// What the controller made of it.
+/// The partition state that the controller returns for an accepted proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IsrAnswer {
     /// The epoch of the leader.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that holds the ISR.
+    /// The partition epoch after the change.
     pub partition_epoch: i32,
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
 }
 
-/// A change under way.
+/// An ISR change that awaits the controller's response.
 #[derive(Debug, Clone)]
 pub(super) struct Pending {
     pub(super) proposal: IsrProposal,
-    /// Whom it adds.
+    /// The replica that the change adds, if any.
     pub(super) added: Option<NodeId>,
 }
 
 impl Replica {
-    /// A follower fetches from this leader. Yields the ISR to ask the controller for, if it joins.
+    /// Records a follower's fetch. Returns an ISR proposal if the follower can now join the ISR.
     ///
     /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER` also where another epoch has begun since the log was read, and for a process that the
-    /// image knows to be gone (KIP-903); `UNKNOWN_LEADER_EPOCH` for a node that has no replica, yet.
+    /// `NOT_LEADER_OR_FOLLOWER` if this replica is not the leader, if the leader epoch changed after the log was read, or if the
+    /// follower's broker epoch is stale (KIP-903). `UNKNOWN_LEADER_EPOCH` if the node is not a replica yet.
     pub fn fetched(
         &mut self,
         fetch: &FollowerFetch,
         now: Timestamp,
     ) -> Result<Option<IsrProposal>, ErrorCode> {
-        // The log may have been cut since: what the follower has was compared with another one.
+        // In a new epoch the log may have been truncated, so the follower's position was validated against a different log.
         if self.leadership.is_none() || fetch.leader_epoch != self.leader_epoch {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -84,8 +84,7 @@ impl Replica {
         Some(self.propose(isr, Some(follower.node)))
     }
 
-    /// Yields the ISR to ask the controller for, if followers are behind for too long. To be called every
-    /// `replica.lag.time.max.ms` / 2.
+    /// Returns an ISR proposal if followers have lagged for too long. Call this every `replica.lag.time.max.ms` / 2.
     pub fn shrink(&mut self, now: Timestamp) -> Option<IsrProposal> {
         let leadership = self.leadership.as_ref().filter(|_| self.pending.is_none())?;
         let stays = |node: &NodeId| {
@@ -109,23 +108,23 @@ impl Replica {
         proposal
     }
 
-    /// Takes in what became of a proposal. Yields whether to ask again.
+    /// Handles the controller's response to a proposal. Returns true if the proposal should be retried.
     pub fn on_isr_answer(
         &mut self,
         proposal: &IsrProposal,
-        answer: Result<IsrAnswer, ErrorCode>,
+        response: Result<IsrAnswer, ErrorCode>,
         now: Timestamp,
     ) -> bool {
         if self.pending.as_ref().is_none_or(|pending| pending.proposal != *proposal) {
             return false;
         }
-        match answer {
-            Ok(answer) => {
+        match response {
+            Ok(response) => {
                 let Some(leadership) = self.leadership.as_mut() else { return false };
-                if answer.leader_epoch == self.leader_epoch && answer.partition_epoch >= self.partition_epoch
+                if response.leader_epoch == self.leader_epoch && response.partition_epoch >= self.partition_epoch
                 {
-                    leadership.isr = answer.isr;
-                    self.partition_epoch = answer.partition_epoch;
+                    leadership.isr = response.isr;
+                    self.partition_epoch = response.partition_epoch;
                     self.pending = None;
                     self.move_high_watermark(now);
                 }
@@ -155,7 +154,7 @@ impl Replica {
     }
 }
 
-/// The controller knows something newer, which the image will tell.
+/// Returns true for errors that mean that the controller has newer state, which the next metadata image will deliver.
 fn awaits_image(code: ErrorCode) -> bool {
     matches!(
         code,

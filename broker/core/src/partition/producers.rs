@@ -1,51 +1,55 @@
-//! Idempotent producers of one partition: which sequence comes next, and which batches are there already (KIP-98).
+//! The idempotent and transactional producers of one partition: sequence checks and duplicate detection (KIP-98).
 //!
-//! | the batch has | the answer |
+//! | the batch has | result |
 //! |---|---|
-//! | a producer nobody knows | any sequence is accepted: its state may have expired; an epoch below -1 is `INVALID_PRODUCER_EPOCH` |
-//! | a producer whose first batch was refused for want of replicas | sequence 0 is accepted; in Kafka any, and what is sent behind the refused one comes in without it |
+//! | an unknown producer, whose state may have expired | any sequence is accepted; an epoch below -1 is `INVALID_PRODUCER_EPOCH` |
+//! | a producer whose first batch got `NOT_ENOUGH_REPLICAS` | only sequence 0 is accepted (see below) |
 //! | an older epoch | `INVALID_PRODUCER_EPOCH` |
 //! | a newer epoch | sequence 0 is accepted, others are `OUT_OF_ORDER_SEQUENCE_NUMBER` |
-//! | the first and last sequence of one of the last five batches | a duplicate: the first try's offset and timestamp |
-//! | the sequence after the last, or 0 after `i32::MAX` | accepted |
-//! | any other | `OUT_OF_ORDER_SEQUENCE_NUMBER` |
+//! | the same first and last sequence as one of the last five batches | a duplicate; returns the original offset and timestamp |
+//! | the next sequence, which is 0 after `i32::MAX` | accepted |
+//! | any other sequence | `OUT_OF_ORDER_SEQUENCE_NUMBER` |
 //!
-//! A snapshot holds only the last batch of a producer: whoever restores one is asked for what lies before it, as soon as a
-//! sequence is refused for want of it. Else the retries after a stop of all replicas would fail, as they do in Kafka.
+//! After a first batch was rejected with `NOT_ENOUGH_REPLICAS`, Kafka accepts any sequence, so later batches can be appended
+//! without it.
 //!
-//! A transaction is open from its first batch to its marker; where it began, the last stable offset stops until the marker is
-//! committed. Its producer is remembered meanwhile.
+//! A snapshot stores only the last batch of each producer. When a sequence is rejected after a restore, the caller reloads the
+//! earlier batches from the log. Otherwise retries would fail after a restart of all replicas, as they do in Kafka.
 //!
-//! No batch begins a transaction that its coordinator does not know: an abort that went before would leave it open for ever. The
-//! leader gives the producer a *guard*, asks the coordinator, and appends only if the guard is still the same (KIP-890). What a
-//! producer appends, and every marker of its, ends its guard.
+//! A transaction is open from its first batch to its marker. The last stable offset stays at the transaction's first offset until
+//! the marker is committed. A producer with an open transaction does not expire.
 //!
-//! Source: `ProducerStateManager`, `ProducerAppendInfo` and `ProducerStateEntry` of Apache Kafka. Deliberate
-//! difference: a producer expires by the broker's clock; Kafka goes by the timestamps of its records, which may be old
-//! or absent.
+//! A batch must not start a transaction that its coordinator does not know, because an abort that arrived earlier would leave it
+//! open forever. The leader therefore creates a verification *guard*, checks with the coordinator, and appends only if the guard
+//! is unchanged (KIP-890). A producer's guard is invalidated by its next append or marker.
+//!
+//! Source: `ProducerStateManager`, `ProducerAppendInfo` and `ProducerStateEntry` of Apache Kafka. Deliberate difference:
+//! producers expire by the broker's clock. Kafka uses record timestamps, which may be old or absent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use milena_protocol::records::{BatchHeader, advance_sequence};
 use milena_protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// Batches of a producer that a retry is compared with; a producer has at most this many requests in flight.
+/// The number of batches per producer that are cached for duplicate detection. A producer has at most this many requests in
+/// flight.
 const BATCHES_KEPT_MAX: usize = 5;
-/// Producers of one partition. Beyond this the one that was silent for longest is forgotten, as if it had expired.
+/// The maximum number of producers per partition. Above it, the producers that were idle longest are removed as if they had
+/// expired.
 const PRODUCERS_MAX: usize = 100_000;
-/// Producers of one partition whose transaction a coordinator is asked about. Beyond this the answers come in vain.
+/// The maximum number of verification guards per partition. Further guards are not stored, so their appends fail verification.
 const GUARDS_MAX: usize = 100_000;
 
 /// A batch that a producer appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchMetadata {
-    /// Sequence of its last record.
+    /// The sequence of the last record.
     pub last_sequence: i32,
-    /// Offset of its last record.
+    /// The offset of the last record.
     pub last_offset: Offset,
-    /// Distance from its first to its last record.
+    /// The difference between the last and the first offset.
     pub offset_delta: i32,
-    /// Its largest timestamp.
+    /// The largest timestamp in the batch.
     pub timestamp: Timestamp,
 }
 
@@ -59,46 +63,46 @@ impl BatchMetadata {
         }
     }
 
-    /// Offset of its first record.
+    /// Returns the offset of the first record.
     pub fn first_offset(&self) -> Offset {
         self.last_offset + -i64::from(self.offset_delta)
     }
 
-    /// Sequence of its first record.
+    /// Returns the sequence of the first record.
     pub fn first_sequence(&self) -> i32 {
         advance_sequence(self.last_sequence, -self.offset_delta)
     }
 }
 
-/// A producer as a snapshot keeps it.
+/// The state of one producer in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restored {
     /// The producer.
     pub producer_id: ProducerId,
-    /// Its newest epoch.
+    /// The producer's latest epoch.
     pub epoch: ProducerEpoch,
-    /// Its last batch, if it has one in this epoch.
+    /// The producer's last batch in this epoch, if any.
     pub last_batch: Option<BatchMetadata>,
-    /// When it was last seen, by the broker's clock.
+    /// The time of the producer's last activity, by the broker's clock.
     pub last_seen: Timestamp,
-    /// The largest timestamp of its last batch or marker; -1 for none.
+    /// The largest timestamp of the producer's last batch or marker, or -1 if there is none.
     pub last_timestamp: Timestamp,
-    /// First offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
-    /// Epoch of the coordinator that wrote its last marker, as far as a snapshot told it, else -1.
+    /// The epoch of the coordinator that wrote the last marker, or -1 if it is unknown.
     pub coordinator_epoch: i32,
 }
 
-/// What a coordinator says beside a marker.
+/// The information that a coordinator sends with a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Its epoch; an older coordinator is refused.
+    /// The coordinator epoch. Markers from an older coordinator are rejected.
     pub coordinator_epoch: i32,
-    /// The marker has the epoch after that of the transaction (version 2 of the protocol).
+    /// True if the marker's producer epoch is one higher than the transaction's (version 2 of the transaction protocol).
     pub has_own_epoch: bool,
 }
 
-/// What a batch's sequence says.
+/// The result of a successful sequence check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sequenced {
     Next,
@@ -113,18 +117,19 @@ pub struct Producers {
     open: BTreeSet<(Offset, ProducerId)>,
     /// First offset and marker of transactions whose marker is not committed.
     ending: BTreeSet<(Offset, Offset)>,
-    /// By epoch too: a fenced producer that still sends must not displace the guard of its successor.
+    /// Keyed by epoch too, so that a fenced producer that still sends cannot replace the guard of its successor.
     guards: BTreeMap<(ProducerId, ProducerEpoch), Guard>,
     last_guard: u64,
-    /// Producers came from a snapshot, and batches of theirs may be in the log before those that are known.
+    /// True if producers were restored from a snapshot, so the log may have earlier batches that are not cached.
     has_forgotten: bool,
 }
 
-/// Shows that nothing happened to a producer since its coordinator was asked.
+/// A verification guard. It proves that the producer's state has not changed since verification with the coordinator began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Guard {
     number: u64,
-    /// Of the batches that waited for the coordinator: none goes before the first, whose answer may have been lost.
+    /// The lowest sequence that has waited for verification. No batch may be appended before that one, whose response may have
+    /// been lost.
     lowest_sequence: i32,
     since: Timestamp,
 }
@@ -132,7 +137,7 @@ struct Guard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Producer {
     epoch: ProducerEpoch,
-    /// Of this epoch, oldest first.
+    /// The last batches of this epoch, oldest first.
     batches: VecDeque<BatchMetadata>,
     last_seen: Timestamp,
     last_timestamp: Timestamp,
@@ -154,17 +159,17 @@ impl Producer {
 }
 
 impl Producers {
-    /// How many there are.
+    /// Returns the number of producers.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there is none.
+    /// Returns true if there are no producers.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// Every producer, for a snapshot.
+    /// Iterates over the snapshot entries of all producers.
     pub fn iter(&self) -> impl Iterator<Item = Restored> {
         self.by_id.iter().map(|(producer_id, producer)| Restored {
             producer_id: *producer_id,
@@ -177,13 +182,13 @@ impl Producers {
         })
     }
 
-    /// Where the oldest transaction began that is open, or whose marker is not committed.
+    /// Returns the first offset of the oldest transaction that is open or whose marker is not committed.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let (open, ending) = (self.open.first(), self.ending.first());
         open.map(|(offset, _)| *offset).into_iter().chain(ending.map(|(offset, _)| *offset)).min()
     }
 
-    /// When the producer of the oldest open transaction wrote last, by its own records.
+    /// Returns the record timestamp of the last write by the producer of the oldest open transaction.
     pub fn oldest_open_timestamp(&self) -> Option<Timestamp> {
         let (_, producer_id) = self.open.first()?;
         self.by_id.get(producer_id).map(|producer| producer.last_timestamp)
@@ -193,14 +198,15 @@ impl Producers {
         !self.open.is_empty()
     }
 
-    /// Everything below `high_watermark` is committed.
+    /// Removes the transactions whose markers are below `high_watermark`.
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         if !self.ending.is_empty() {
             self.ending.retain(|(_, marker)| *marker >= high_watermark);
         }
     }
 
-    /// What a producer must show to append the first batch of a transaction, which has this sequence; `None` where one is open.
+    /// Returns the verification guard for a transaction whose first batch starts at `sequence`, or `None` if the transaction is
+    /// already open.
     pub(super) fn guard(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
@@ -234,38 +240,39 @@ impl Producers {
         producer.is_some_and(|it| it.transaction_start.is_some() && it.epoch == epoch)
     }
 
-    /// Whether a batch is in a transaction that its coordinator knows, and none outside breaks into one.
+    /// Checks that a transactional batch belongs to an open or verified transaction, and that a non-transactional batch does not
+    /// interrupt an open transaction.
     pub(super) fn check_transaction(
         &self,
         header: &BatchHeader,
-        shown: Option<u64>,
+        presented: Option<u64>,
     ) -> Result<(), ErrorCode> {
         let producer = (header.producer_id, header.producer_epoch);
         if self.is_old(producer) {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         let is_open = self.is_open(producer);
-        let is_guarded = || self.guards.get(&producer).is_some_and(|guard| Some(guard.number) == shown);
+        let is_guarded = || self.guards.get(&producer).is_some_and(|guard| Some(guard.number) == presented);
         let is_fine = if header.attributes.is_transactional() { is_open || is_guarded() } else { !is_open };
         if is_fine { Ok(()) } else { Err(ErrorCode::InvalidTxnState) }
     }
 
-    /// Whether no earlier batch of the transaction is still to come.
+    /// Checks that no earlier batch of the transaction is still waiting to be appended.
     pub(super) fn check_first(&self, header: &BatchHeader) -> Result<(), ErrorCode> {
         let guard = self.guards.get(&(header.producer_id, header.producer_epoch));
         let is_first = guard.is_none_or(|guard| header.base_sequence <= guard.lowest_sequence);
         if is_first { Ok(()) } else { Err(ErrorCode::OutOfOrderSequenceNumber) }
     }
 
-    /// Whether an unknown producer begins with its first record. Those of the older protocol need not: their state may have
-    /// expired.
+    /// Checks that an unknown producer starts at sequence 0. Producers that use the older transaction protocol are exempt,
+    /// because their state may have expired.
     pub(super) fn check_beginning(&self, header: &BatchHeader) -> Result<(), ErrorCode> {
         let begins = header.base_sequence <= 0 || self.by_id.contains_key(&header.producer_id);
         if begins { Ok(()) } else { Err(ErrorCode::OutOfOrderSequenceNumber) }
     }
 
-    /// Whether a coordinator may end the transaction of a producer. Where each transaction has an epoch of its own, a marker
-    /// that comes again finds nothing open; one that comes late would end the next transaction.
+    /// Checks that a coordinator may end the producer's transaction. With one epoch per transaction, a repeated marker finds no
+    /// open transaction and is harmless. A late marker would end the next transaction, so it is rejected.
     pub(super) fn check_marker(&self, header: &BatchHeader, marker: Marker) -> Result<(), ErrorCode> {
         let Some(producer) = self.by_id.get(&header.producer_id) else { return Ok(()) };
         if marker.coordinator_epoch < producer.coordinator_epoch {
@@ -277,12 +284,12 @@ impl Producers {
         if is_old { Err(ErrorCode::InvalidProducerEpoch) } else { Ok(()) }
     }
 
-    /// Notes who wrote a marker that is in the log.
+    /// Records the coordinator epoch of an appended marker and invalidates the guards of the ended transaction.
     pub(super) fn marked(&mut self, header: &BatchHeader, marker: Marker) {
         if let Some(producer) = self.by_id.get_mut(&header.producer_id) {
             producer.coordinator_epoch = marker.coordinator_epoch;
         }
-        // The next transaction may have begun to ask in the epoch of the marker.
+        // Keep the guards of the marker's own epoch, in which the next transaction may already have started verification.
         let last = header.producer_epoch.0.saturating_sub(marker.has_own_epoch.into());
         self.end_guards(header.producer_id, ProducerEpoch(last));
     }
@@ -291,7 +298,7 @@ impl Producers {
         self.guards.extract_if((id, ProducerEpoch(i16::MIN))..=(id, last), |_, _| true).for_each(drop);
     }
 
-    /// Takes in the transactions that these batches of the log end. A snapshot does not hold them.
+    /// Restores the ended transactions from these batches of the log. A snapshot does not store them.
     pub(super) fn recall_endings(&mut self, headers: &[BatchHeader]) {
         let mut starts = BTreeMap::new();
         for header in headers.iter().filter(|header| header.attributes.is_transactional()) {
@@ -304,39 +311,39 @@ impl Producers {
         }
     }
 
-    pub(super) fn restore(&mut self, restored: Restored) {
+    pub(super) fn restore(&mut self, entry: Restored) {
         self.has_forgotten = true;
-        let batches = restored.last_batch.into_iter().collect();
-        self.open.extend(restored.transaction_start.map(|start| (start, restored.producer_id)));
+        let batches = entry.last_batch.into_iter().collect();
+        self.open.extend(entry.transaction_start.map(|start| (start, entry.producer_id)));
         let producer = Producer {
-            epoch: restored.epoch,
+            epoch: entry.epoch,
             batches,
-            last_seen: restored.last_seen,
-            last_timestamp: restored.last_timestamp,
-            transaction_start: restored.transaction_start,
-            coordinator_epoch: restored.coordinator_epoch,
+            last_seen: entry.last_seen,
+            last_timestamp: entry.last_timestamp,
+            transaction_start: entry.transaction_start,
+            coordinator_epoch: entry.coordinator_epoch,
         };
-        self.by_id.insert(restored.producer_id, producer);
+        self.by_id.insert(entry.producer_id, producer);
     }
 
-    /// Whether a batch of this refused sequence may be in the log and is not known; asked once.
+    /// Returns true if the rejected batch may be in the log without being cached. Returns true at most once after a restore.
     pub(super) fn may_recall(&mut self, header: &BatchHeader) -> bool {
         let is_known = self.by_id.contains_key(&header.producer_id);
         is_known && std::mem::take(&mut self.has_forgotten)
     }
 
-    /// Takes in batches of the log that lie before those that are known, newest first.
+    /// Caches a batch of the log that precedes the producer's cached batches. Pass the newest batches first.
     pub(super) fn recall(&mut self, header: &BatchHeader) {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else { return };
         let batch = BatchMetadata::of(header, header.base_offset);
         let is_older = producer.batches.front().is_some_and(|first| batch.last_offset < first.first_offset());
-        let is_wanted = header.producer_epoch == producer.epoch && !header.attributes.is_control();
-        if is_older && is_wanted && producer.batches.len() < BATCHES_KEPT_MAX {
+        let is_current_data = header.producer_epoch == producer.epoch && !header.attributes.is_control();
+        if is_older && is_current_data && producer.batches.len() < BATCHES_KEPT_MAX {
             producer.batches.push_front(batch);
         }
     }
 
-    /// Judges the epoch and sequence of a client's batch.
+    /// Validates the epoch and sequence of a client's batch.
     pub(super) fn check(&self, header: &BatchHeader) -> Result<Sequenced, ErrorCode> {
         if !header.has_producer_id() {
             return Ok(Sequenced::Next);
@@ -365,7 +372,7 @@ impl Producers {
         }
     }
 
-    /// Notes that a batch was refused for the moment: it begins the sequence of a producer that nobody knows.
+    /// Registers an unknown producer whose first batch was rejected temporarily, so that only sequence 0 is accepted next.
     pub(super) fn expect(&mut self, header: &BatchHeader, now: Timestamp) {
         if header.has_producer_id() && header.base_sequence == 0 {
             self.by_id.entry(header.producer_id).or_insert_with(|| Producer::new(header.producer_epoch, now));
@@ -373,7 +380,7 @@ impl Producers {
         }
     }
 
-    /// Notes a batch that is in the log at `base_offset`.
+    /// Applies a batch that is in the log at `base_offset`.
     pub(super) fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) {
         if !header.has_producer_id() {
             return;
@@ -381,7 +388,7 @@ impl Producers {
         let fresh = || Producer::new(header.producer_epoch, now);
         let producer = self.by_id.entry(header.producer_id).or_insert_with(fresh);
         if producer.epoch != header.producer_epoch {
-            // The marker of a transaction may carry the epoch after it.
+            // A marker may have an epoch one higher than its transaction.
             producer.epoch = header.producer_epoch;
             producer.batches.clear();
         }
@@ -408,14 +415,14 @@ impl Producers {
         self.bound();
     }
 
-    pub(super) fn expire(&mut self, now: Timestamp, silence_ms_max: i64) {
-        self.guards.retain(|_, guard| now.ms_since(guard.since) < silence_ms_max);
+    pub(super) fn expire(&mut self, now: Timestamp, idle_ms_max: i64) {
+        self.guards.retain(|_, guard| now.ms_since(guard.since) < idle_ms_max);
         self.by_id.retain(|_, producer| {
-            producer.transaction_start.is_some() || now.ms_since(producer.last_seen) < silence_ms_max
+            producer.transaction_start.is_some() || now.ms_since(producer.last_seen) < idle_ms_max
         });
     }
 
-    /// Drops a tenth at a time, so that the search for the oldest is rare.
+    /// Enforces `PRODUCERS_MAX`. Removes a tenth of the producers at a time, so that the search for the oldest is rarely needed.
     fn bound(&mut self) {
         if self.by_id.len() <= PRODUCERS_MAX {
             return;

@@ -1,14 +1,14 @@
-//! Whom a replica takes for the leader: itself, another, nobody; and what a follower takes over from its leader.
+//! The role of a replica (leader, follower or neither), and the state that a follower takes from its leader.
 //!
 //! | state | call | next |
 //! |---|---|---|
-//! | any | [`Replica::lead`] with a newer epoch | leader; the epoch begins at the log end, followers have to fetch anew |
-//! | leader | [`Replica::lead`] in its epoch | leader with the replicas and the ISR of the image |
-//! | leader | [`Replica::lead`] in an epoch beyond the next | as one that did not lead: another may have in between |
+//! | any | [`Replica::lead`] with a newer epoch | leader; the epoch starts at the log end offset, followers must fetch again |
+//! | leader | [`Replica::lead`] in the same epoch | leader with the replicas and the ISR of the image |
+//! | leader | [`Replica::lead`] after a gap in the epochs | as for a new leader, because another may have led in between |
 //! | any | [`Replica::follow`] | follower of the epoch's leader |
 //! | any | [`Replica::resign`] | neither |
 //!
-//! An image that is older than what the controller answered this leader (by its partition epoch) changes nothing.
+//! An image with a lower partition epoch than the controller's last response to this leader is ignored.
 //! Source: `Partition.makeLeader` and `makeFollower` of Apache Kafka.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
@@ -17,14 +17,14 @@ use super::followers::Follower;
 use super::{Leadership, LiveBroker, Producers, Replica, ReplicaRules};
 
 impl Replica {
-    /// Takes over a changed configuration.
-    pub fn set_rules(&mut self, rules: ReplicaRules, now: Timestamp) {
-        self.rules = rules;
+    /// Applies changed settings.
+    pub fn set_rules(&mut self, settings: ReplicaRules, now: Timestamp) {
+        self.rules = settings;
         self.move_high_watermark(now);
     }
 
-    /// Becomes leader, or learns of other replicas in the same epoch. `brokers` are those of the image that are alive.
-    /// What is older than the last answer of the controller is left out.
+    /// Makes this replica the leader, or updates the replicas and ISR within the same epoch. `brokers` looks up the live brokers
+    /// in the image. Does nothing if `leadership` is older than the controller's last response.
     pub fn lead(
         &mut self,
         leadership: Leadership,
@@ -38,10 +38,10 @@ impl Replica {
         if is_new_epoch {
             self.epoch_start = self.log_end;
         }
-        // An image may bring several changes at once. Another leader costs two epochs, its own and the one after it, and
-        // has had the others cut off what they told this one to have.
-        let leads_on = self.is_leader() && leadership.epoch.0 <= self.leader_epoch.0.saturating_add(1);
-        if !leads_on {
+        // One image may contain several changes. If another replica led in between, the epoch has advanced by at least two, and
+        // the followers may have truncated records that they had reported to this leader.
+        let is_uninterrupted = self.is_leader() && leadership.epoch.0 <= self.leader_epoch.0.saturating_add(1);
+        if !is_uninterrupted {
             self.led_since = leadership.epoch;
             self.followers.clear();
         }
@@ -66,15 +66,15 @@ impl Replica {
         self.move_high_watermark(now);
     }
 
-    /// Another replica leads in `epoch`. Yields whether that is news.
+    /// Makes this replica a follower in `epoch`. Returns true if the role or the leader epoch changed.
     pub fn follow(&mut self, epoch: LeaderEpoch, partition_epoch: i32) -> bool {
         if partition_epoch < self.partition_epoch {
             return false;
         }
-        let is_news = epoch > self.leader_epoch || !self.is_follower;
+        let is_changed = epoch > self.leader_epoch || !self.is_follower;
         self.resign(epoch);
         (self.partition_epoch, self.is_follower) = (partition_epoch, true);
-        is_news
+        is_changed
     }
 
     /// Stops leading and following.
@@ -86,13 +86,13 @@ impl Replica {
         self.pending = None;
     }
 
-    /// Takes in which brokers are alive now.
+    /// Updates which followers are alive.
     pub fn see_brokers(&mut self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>, now: Timestamp) {
         self.followers.iter_mut().for_each(|follower| follower.live = brokers(follower.node));
         self.move_high_watermark(now);
     }
 
-    /// The log was cut off and ends at `log_end`. What is left of the producers is to be told anew.
+    /// Handles a truncation of the log to `log_end`. This clears the producer state, which the caller must rebuild.
     pub fn truncated(&mut self, log_end: Offset) {
         self.log_end = log_end;
         self.high_watermark = self.high_watermark.min(log_end);
@@ -100,13 +100,13 @@ impl Replica {
         self.producers = Producers::default();
     }
 
-    /// The leader told a follower its high watermark, which may be beyond the follower's log.
+    /// Updates a follower's high watermark from the leader's, capped at the follower's log end offset.
     pub fn learn_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));
         self.producers.committed(self.high_watermark);
     }
 
-    /// Whether this replica follows the leader of `epoch`.
+    /// Checks that this replica is a follower in `epoch`.
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`.

@@ -1,4 +1,4 @@
-//! One replica as leader: high watermark, epochs, and the sequences of idempotent producers.
+//! Tests of one replica as leader: high watermark, epochs, and the sequences of idempotent producers.
 
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{ProducerEpoch, ProducerId};
@@ -9,7 +9,7 @@ mod property;
 use super::*;
 
 const NODE: NodeId = NodeId(1);
-/// Transactions are not looked at.
+/// Disables transaction verification.
 const TERMS: TransactionTerms = TransactionTerms { guard: None, is_unchecked: true, begins_at_zero: false };
 const CLIENT: AppendOrigin = AppendOrigin::Client { acks_all: true, transaction: TERMS };
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -26,7 +26,7 @@ fn mk_leader(isr: &[i32]) -> Replica {
     replica
 }
 
-/// Every broker is alive, in the epoch of its id.
+/// Reports every broker as alive, with a broker epoch equal to its id.
 fn alive(node: NodeId) -> Option<LiveBroker> {
     Some(LiveBroker { epoch: node.0.into(), is_stopping: false })
 }
@@ -65,14 +65,14 @@ fn mk_leadership(epoch: i32, isr: &[i32]) -> Leadership {
     Leadership { epoch: LeaderEpoch(epoch), partition_epoch: epoch, replicas: nodes.clone(), isr: nodes }
 }
 
-/// `count` records of producer 7.
+/// Returns a batch of `count` records from producer 7.
 fn mk_batch(epoch: i16, base_sequence: i32, count: usize) -> RecordBatch {
     let mut builder = BatchBuilder::default().producer(ProducerId(7), ProducerEpoch(epoch), base_sequence);
     (0..count).for_each(|_| builder.push(NewRecord { timestamp: NOW, ..NewRecord::default() }));
     builder.build()
 }
 
-/// Plans and applies; yields the offset of the first record and whether it was there already.
+/// Plans and applies an append. Returns the offset of the first record and whether the batch was a duplicate.
 fn append(replica: &mut Replica, batch: &RecordBatch) -> Result<(i64, bool), ErrorCode> {
     match replica.plan_append(batch.header(), CLIENT)? {
         AppendPlan::Append { base_offset, .. } => {
@@ -102,9 +102,9 @@ fn high_watermark_is_the_smallest_log_end_in_the_isr() {
     let mut shrunk = mk_leadership(0, &[1, 2, 3]);
     shrunk.isr.pop();
     lead(&mut replica, shrunk.clone());
-    assert_eq!(replica.high_watermark(), Offset(5), "it may come back in a moment");
+    assert_eq!(replica.high_watermark(), Offset(5), "follower 3 is about to rejoin the ISR");
     replica.lead(shrunk, &|node| alive(node).filter(|_| node != NodeId(3)), NOW);
-    assert_eq!(replica.high_watermark(), Offset(8), "not when it is dead");
+    assert_eq!(replica.high_watermark(), Offset(8), "a dead follower is not waited for");
     assert_eq!(fetch_at(&mut replica, 9, 10, 0), Err(ErrorCode::UnknownLeaderEpoch));
 }
 
@@ -138,7 +138,7 @@ fn too_few_in_sync_replicas_refuse_acks_all_alone() {
     assert!(plan(&replica, AppendOrigin::Client { acks_all: false, transaction: TERMS }).is_ok());
     let mut sole = mk_leader(&[1]);
     sole.set_rules(two, NOW);
-    assert!(plan(&sole, CLIENT).is_ok(), "one replica cannot be two");
+    assert!(plan(&sole, CLIENT).is_ok(), "the minimum is capped at the replication factor");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Spread and refusals.
+//! Tests of replica spreading and placement errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! `ssl.principal.mapping.rules`: from the subject of a certificate to the name of a user.
+//! `ssl.principal.mapping.rules`: maps the subject of a certificate to a user name.
 //!
-//! Rules are separated by commas, and patterns may hold commas too: `DEFAULT`, or `RULE:pattern/replacement/` with an `L`
-//! or `U` for the case. The first rule whose pattern matches the whole subject decides. A backslash before a slash keeps it.
+//! A rule is `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L` or `U` to convert the result to lower or upper
+//! case. Rules are separated by commas, and patterns may contain commas too. The first rule whose pattern matches the whole
+//! subject is used. A backslash escapes a slash.
 //!
 //! Source: `SslPrincipalMapper` of Apache Kafka.
 
@@ -12,7 +13,7 @@ use crate::config::ConfigError;
 const DEFAULT: &str = "DEFAULT";
 const KEY: &str = "ssl.principal.mapping.rules";
 
-/// The rules in their order.
+/// The mapping rules, in order.
 #[derive(Debug, Clone)]
 pub struct MappingRules(Vec<Rule>);
 
@@ -30,10 +31,10 @@ enum Case {
 }
 
 impl MappingRules {
-    /// Reads the value of the key.
+    /// Parses the value of `ssl.principal.mapping.rules`.
     ///
     /// # Errors
-    /// Where a rule has another form, or its pattern is no regular expression.
+    /// Fails if a rule is malformed or its pattern is not a valid regular expression.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
@@ -52,7 +53,7 @@ impl MappingRules {
         Ok(Self(rules))
     }
 
-    /// The name of the user with this subject; `None` where no rule knows it.
+    /// Returns the user name for a subject, or `None` if no rule matches.
     pub fn apply(&self, subject: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
@@ -68,7 +69,7 @@ impl MappingRules {
     }
 }
 
-/// The rule at the beginning of `text`, and what follows it.
+/// Parses the rule at the start of `text`. Returns it with the remaining text.
 fn rule(text: &str) -> Result<(Rule, &str), String> {
     let form = "Value must be DEFAULT, or rules of the form RULE:pattern/replacement/[LU]";
     let body = text.strip_prefix("RULE:").ok_or(form)?;
@@ -87,36 +88,36 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
     Ok((Rule::Mapping { pattern, replacement, case }, rest))
 }
 
-/// The text before the next slash that has no backslash before it.
+/// Splits `text` at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(String, &str)> {
     let mut before = String::new();
-    let mut letters = text.char_indices().peekable();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
+    let mut chars = text.char_indices().peekable();
+    while let Some((at, character)) = chars.next() {
+        match character {
             '/' => return Some((before, &text[at + 1..])),
-            '\\' if letters.peek().is_some_and(|(_, next)| *next == '/') => {
-                letters.next();
+            '\\' if chars.peek().is_some_and(|(_, next)| *next == '/') => {
+                chars.next();
                 before.push('/');
             }
-            letter => before.push(letter),
+            character => before.push(character),
         }
     }
     None
 }
 
-/// Puts groups in the place of `$1`; a backslash keeps the letter behind it.
+/// Replaces references such as `$1` with the captured groups. A backslash escapes the next character.
 fn replaced(replacement: &str, groups: &Captures<'_>) -> String {
     let mut text = String::new();
-    let mut letters = replacement.chars().peekable();
-    while let Some(letter) = letters.next() {
-        let digit = letters.peek().and_then(|next| next.to_digit(10)).filter(|_| letter == '$');
-        match (letter, digit) {
+    let mut chars = replacement.chars().peekable();
+    while let Some(character) = chars.next() {
+        let digit = chars.peek().and_then(|next| next.to_digit(10)).filter(|_| character == '$');
+        match (character, digit) {
             (_, Some(number)) => {
-                letters.next();
+                chars.next();
                 text.push_str(groups.get(number as usize).map_or("", |group| group.as_str()));
             }
-            ('\\', None) => text.extend(letters.next()),
-            (letter, None) => text.push(letter),
+            ('\\', None) => text.extend(chars.next()),
+            (character, None) => text.push(character),
         }
     }
     text
@@ -130,7 +131,7 @@ mod tests {
         MappingRules::parse(rules).expect("valid rules").apply(subject)
     }
 
-    /// The examples of Kafka's documentation, and those on which others stumbled.
+    /// The examples from Kafka's documentation, and cases that other implementations got wrong.
     #[test]
     fn first_rule_that_matches_the_whole_subject_decides() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/,\
@@ -145,7 +146,7 @@ mod tests {
             assert_eq!(mapped(rules, subject).as_deref(), Some(name), "{subject}");
         }
         assert_eq!(mapped("RULE:^CN=(.*)$/$1/U", "CN=me").as_deref(), Some("ME"));
-        assert_eq!(mapped("RULE:^CN=(.*)$/$1/", "O=X,CN=me"), None, "a part is not enough");
+        assert_eq!(mapped("RULE:^CN=(.*)$/$1/", "O=X,CN=me"), None, "the whole subject must match");
         assert_eq!(mapped(r"RULE:^CN=(.*)\/x$/a\/$1/", "CN=b/x").as_deref(), Some("a/b"));
         assert_eq!(mapped("DEFAULT", "CN=a\\,b").as_deref(), Some("CN=a\\,b"));
     }
@@ -153,8 +154,8 @@ mod tests {
     #[test]
     fn what_is_no_rule_is_refused() {
         for rules in ["RULE:^CN=(.*)$", "RULE:^CN=(.*)$/$1/X", "CN=a", "RULE:(/a/", "RULE:(?=a)/a/"] {
-            let refusal = MappingRules::parse(rules).expect_err(rules);
-            assert!(refusal.0.contains(KEY), "{refusal}");
+            let error = MappingRules::parse(rules).expect_err(rules);
+            assert!(error.0.contains(KEY), "{error}");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! What each client or address has used, in a table of bounded size.
+//! The quota usage of each client or address, in a table of bounded size.
 //!
-//! Who has been idle for [`IDLE_MS`] leaves the table. When it is full all the same, the quarter that was idle longest leaves.
+//! An entry that was idle for [`IDLE_MS`] is removed. If the table is still full, the quarter of the entries that were idle
+//! longest is removed.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -9,28 +10,28 @@ use milena_protocol::Timestamp;
 
 use super::Bucket;
 
-/// How many there may be in one table.
+/// The maximum number of accounts in one table.
 const ACCOUNTS_MAX: usize = 20_000;
-/// How long one stays that is not used, as in Apache Kafka.
+/// The idle time after which an account is removed, as in Apache Kafka.
 const IDLE_MS: i64 = 3_600_000;
-/// How often the table is searched for idle ones.
+/// The interval between checks for idle accounts.
 const SWEEP_INTERVAL_MS: i64 = 60_000;
 
-/// What one of them has used and paid.
+/// The usage and throttling statistics of one client or address.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Account {
-    /// What the limit has not given back yet.
+    /// The recent usage that still counts against the limit.
     pub bucket: Bucket,
-    /// All that was ever used.
+    /// The total usage since the account was created.
     pub total: f64,
-    /// How often there was a pause.
+    /// The number of times that the client was throttled.
     pub pauses: u64,
-    /// All pauses together, in milliseconds.
+    /// The total throttle time, in milliseconds.
     pub paused_ms: u64,
 }
 
 impl Account {
-    /// Counts a pause, if there is one.
+    /// Records a throttle time, if it is positive.
     pub fn paused(&mut self, pause_ms: i64) {
         if let Ok(pause_ms @ 1..) = u64::try_from(pause_ms) {
             self.pauses += 1;
@@ -39,7 +40,7 @@ impl Account {
     }
 }
 
-/// The accounts by whose they are.
+/// The accounts by owner.
 #[derive(Debug, Clone)]
 pub struct Accounts<K> {
     accounts: HashMap<K, Account>,
@@ -53,7 +54,7 @@ impl<K> Default for Accounts<K> {
 }
 
 impl<K: Eq + Hash> Accounts<K> {
-    /// The account of `owner`, to be used now. A new one is kept under what `own` makes of the owner.
+    /// Returns the account of `owner`, creating it if necessary. `own` copies the key before a new account is stored.
     pub fn of(&mut self, now: Timestamp, owner: K, own: impl FnOnce(&K) -> K) -> &mut Account {
         if now.ms_since(self.swept) >= SWEEP_INTERVAL_MS {
             self.swept = now;
@@ -67,7 +68,7 @@ impl<K: Eq + Hash> Accounts<K> {
         self.accounts.entry(owner).or_default()
     }
 
-    /// Every account.
+    /// Iterates over all accounts.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &Account)> {
         self.accounts.iter()
     }
@@ -77,7 +78,7 @@ impl<K: Eq + Hash> Accounts<K> {
         let (_, last_idle, _) = used.select_nth_unstable(ACCOUNTS_MAX / 4);
         let last_idle = *last_idle;
         let mut left = ACCOUNTS_MAX / 4;
-        // Of those that are equally idle no more than needed.
+        // Among accounts with the same idle time, remove only as many as necessary.
         self.accounts.retain(|_, account| {
             let leaves = left > 0 && account.bucket.at() <= last_idle;
             left -= usize::from(leaves);

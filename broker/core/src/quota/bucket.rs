@@ -1,39 +1,39 @@
-//! What was used of a limit, of which the limit gives back so much a second.
+//! A leaky bucket that tracks usage and drains at the rate of the limit.
 //!
-//! As much as the limit allows in [`Limit::burst_ms`] may be used at once. Beyond that a client pauses until what it used
-//! fits again: `(used - room) / rate`, as in `QuotaUtils` of Apache Kafka.
+//! A client may use the quota of [`Limit::burst_ms`] at once. Above that, it is throttled until its usage fits again: `(used -
+//! room) / rate`, as in `QuotaUtils` of Apache Kafka.
 //!
-//! Deliberate difference: Kafka adds up the last windows and forgets the oldest one, with all that was used in it. A busy client
-//! sends the whole burst anew each time, and its rate over a minute is up to a tenth off. Here the rate is even after the first
-//! burst, and who opens another connection finds the same bucket.
+//! Deliberate difference: Kafka sums the most recent windows and drops the oldest one with all its usage. A busy client can then
+//! send a whole burst each time, and its rate over a minute is off by up to a tenth. In Milena the rate is steady after the first
+//! burst, and a client that opens another connection uses the same bucket.
 
 use milena_protocol::Timestamp;
 
-/// What is allowed.
+/// A rate limit with its burst size and maximum throttle time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Limit {
-    /// So much a second, more than zero.
+    /// The allowed amount per second. It must be greater than zero.
     pub rate: f64,
-    /// As much as comes together in that time may be used at once.
+    /// The burst window. The quota of this whole window may be used at once.
     pub burst_ms: i64,
-    /// No pause is longer. What would take longer to pay is forgiven.
+    /// The maximum throttle time. Usage that would require a longer one is discarded.
     pub pause_ms_max: i64,
 }
 
 impl Limit {
-    /// What may be used at once.
+    /// Returns the burst size, which is the amount that may be used at once.
     pub fn room(&self) -> f64 {
         self.rate * self.burst_ms as f64 / 1000.0
     }
 
-    /// The pause that pays for an amount.
+    /// Returns the time that the bucket needs to drain `amount`.
     fn pause_ms(&self, amount: f64) -> i64 {
-        // Saturates where it is more than there are milliseconds.
+        // The cast saturates if the result does not fit into an `i64`.
         ((amount.max(0.0) / self.rate * 1000.0).ceil() as i64).min(self.pause_ms_max)
     }
 }
 
-/// See the file.
+/// A leaky bucket with the usage that has not drained yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Bucket {
     used: f64,
@@ -41,7 +41,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// When it was last used.
+    /// Returns the time of the last use.
     pub fn at(&self) -> Timestamp {
         self.at
     }
@@ -57,18 +57,18 @@ impl Bucket {
         self.used = (self.used + amount).min(limit.room() + debt_max);
     }
 
-    /// Counts an amount that was used; yields how long its client has to pause, in milliseconds.
+    /// Adds an amount that was already used. Returns the client's throttle time in milliseconds.
     pub fn take(&mut self, now: Timestamp, amount: f64, limit: Limit) -> i64 {
         self.drain(now, limit);
         self.add(amount, limit);
         limit.pause_ms(self.used - limit.room())
     }
 
-    /// Counts an amount if there is room for it, or else yields how long to wait until there is. An amount that would never
-    /// have room is counted once nothing is in use: it is better late than never, and paid for by the next ones.
+    /// Adds an amount if it fits. An amount above the burst size never fits, so it is accepted once the bucket is empty, and the
+    /// following requests wait until it has drained.
     ///
     /// # Errors
-    /// The milliseconds to wait.
+    /// The milliseconds to wait until the amount fits.
     pub fn take_if_room(&mut self, now: Timestamp, amount: f64, limit: Limit) -> Result<(), i64> {
         self.drain(now, limit);
         let room = limit.room();
@@ -79,7 +79,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// Counts an amount unless more than allowed is in use already.
+    /// Adds an amount unless the limit is already exceeded.
     ///
     /// # Errors
     /// The milliseconds to wait.
@@ -102,12 +102,12 @@ mod tests {
     const NOW: Timestamp = Timestamp(1_000_000);
     const MINUTE_MS: i64 = 60_000;
 
-    /// What a client gets through in each of a number of minutes, that asks again 3 ms after each pause.
-    fn minutes(count: usize, mut ask: impl FnMut(Timestamp) -> (f64, i64)) -> Vec<f64> {
+    /// Returns the amount that a client transfers in each minute if it sends its next request 3 ms after each throttle time.
+    fn minutes(count: usize, mut request: impl FnMut(Timestamp) -> (f64, i64)) -> Vec<f64> {
         let mut sums = vec![0.0; count];
         let mut now = 0;
         while let Some(sum) = usize::try_from(now / MINUTE_MS).ok().and_then(|minute| sums.get_mut(minute)) {
-            let (amount, pause_ms) = ask(Timestamp(NOW.0 + now));
+            let (amount, pause_ms) = request(Timestamp(NOW.0 + now));
             *sum += amount;
             now += 3 + pause_ms;
         }
@@ -171,7 +171,7 @@ mod tests {
         let mut bucket = Bucket::default();
         assert_eq!(bucket.take(NOW, 1e9, limit), 1_000);
         assert_eq!(bucket.take_if_room(Timestamp(NOW.0 + 1_000), 1e9, limit), Err(1_000));
-        assert_eq!(bucket.take(Timestamp(NOW.0 + 1_000), 0.0, limit), 0, "the rest is forgiven");
+        assert_eq!(bucket.take(Timestamp(NOW.0 + 1_000), 0.0, limit), 0, "the excess usage is discarded");
     }
 
     #[test]

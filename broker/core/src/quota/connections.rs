@@ -1,15 +1,16 @@
-//! How many connections there may be: in all, on one listener, from one address; and how fast new ones may come.
+//! Limits on the number of connections (in total, per listener and per address) and on their creation rate.
 //!
 //! | limit | when it is reached |
 //! |---|---|
-//! | `max.connections`, `listener.name.X.max.connections` | the listener accepts nobody until a connection ends |
-//! | `max.connections` on the listener of the brokers, where there is another | it accepts all the same; another listener's connection is in excess and ends |
-//! | `max.connections.per.ip` and its overrides | the new connection is refused |
-//! | `max.connection.creation.rate`, also of one listener | the listener pauses |
-//! | `connection_creation_rate` of an address | the new connection is not served, and closed after a pause |
+//! | `max.connections`, `listener.name.X.max.connections` | the listener stops accepting until a connection closes |
+//! | `max.connections`, on a separate inter-broker listener | it still accepts; a connection of another listener is closed |
+//! | `max.connections.per.ip` and its overrides | the new connection is rejected |
+//! | `max.connection.creation.rate`, also per listener | the listener pauses |
+//! | `connection_creation_rate` of an address | the new connection is not served, and is closed after a delay |
 //!
-//! Who accepts asks [`Connections::arrive_from`], then [`Connections::arrive`] once, waits for that long and until [`Connections::has_room`], and then calls
-//! [`Connections::open`]. Source: `ConnectionQuotas` of Apache Kafka, KIP-308, KIP-402, KIP-612.
+//! The accept loop calls [`Connections::arrive_from`] and then [`Connections::arrive`] once. It waits for the returned time and
+//! until [`Connections::has_room`] is true, and then calls [`Connections::open`]. Source: `ConnectionQuotas` of Apache Kafka,
+//! KIP-308, KIP-402, KIP-612.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, HashMap};
@@ -18,7 +19,7 @@ use milena_protocol::Timestamp;
 
 use super::{Accounts, Limit, Rate, Windows};
 
-/// What is allowed.
+/// The connection limits of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// `max.connections`.
@@ -31,24 +32,24 @@ pub struct Limits {
     pub of_ip: HashMap<IpAddr, usize>,
     /// `connection_creation_rate` by address.
     pub rate_of_ip: HashMap<IpAddr, i32>,
-    /// The same of addresses without one of their own.
+    /// The default `connection_creation_rate` for all other addresses.
     pub rate_per_ip: Option<i32>,
-    /// Of every listener that shares these limits.
+    /// The limits of each listener that shares the limits above.
     pub listeners: BTreeMap<String, ListenerLimits>,
 }
 
-/// What is allowed on one listener.
+/// The connection limits of one listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListenerLimits {
     /// `max.connections` of the listener.
     pub max: usize,
     /// `max.connection.creation.rate` of the listener.
     pub creation_rate: i32,
-    /// Brokers use it among themselves, and clients have another: it does not wait for `max.connections`.
+    /// True for the inter-broker listener if clients have a separate one. It does not wait for the broker-wide `max.connections`.
     pub is_protected: bool,
 }
 
-/// The connections there are.
+/// The counts and creation rates of open connections.
 #[derive(Debug)]
 pub struct Connections {
     limits: Limits,
@@ -61,7 +62,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates the state with no open connections.
     pub fn new(limits: Limits, windows: Windows) -> Self {
         let rate = Rate::new(windows);
         let listeners = limits.listeners.keys();
@@ -76,15 +77,15 @@ impl Connections {
         }
     }
 
-    /// Takes over other limits for the same listeners.
+    /// Replaces the limits. The set of listeners must stay the same.
     pub fn limit(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Counts a connection of an address unless there were too many of late.
+    /// Counts a new connection against its address's creation rate.
     ///
     /// # Errors
-    /// The milliseconds after which to close it.
+    /// If the rate is exceeded, the milliseconds after which to close the connection.
     pub fn arrive_from(&mut self, now: Timestamp, ip: IpAddr) -> Result<(), i64> {
         let limits = &self.limits;
         let Some(rate) = limits.rate_of_ip.get(&ip).copied().or(limits.rate_per_ip) else { return Ok(()) };
@@ -98,7 +99,8 @@ impl Connections {
         self.rate_by_ip.of(now, ip, |ip| *ip).bucket.take_if_room(now, 1.0, limit)
     }
 
-    /// Counts a connection that wants to be accepted; yields how long it has to wait, in milliseconds.
+    /// Counts a new connection against the broker's and the listener's creation rates. Returns the milliseconds to wait before
+    /// accepting it.
     pub fn arrive(&mut self, now: Timestamp, listener: &str) -> i64 {
         let Some(limits) = self.limits.listeners.get(listener) else { return 0 };
         let broker_ms =
@@ -114,17 +116,17 @@ impl Connections {
         open < limits.max && (limits.is_protected || self.total < self.limits.total_max)
     }
 
-    /// Takes in a connection.
+    /// Registers an open connection.
     ///
     /// # Errors
-    /// The number that its address may have, if it has them already.
+    /// The limit of the connection's address, if that limit is already reached.
     pub fn open(&mut self, listener: &str, ip: IpAddr) -> Result<(), usize> {
         let max = *self.limits.of_ip.get(&ip).unwrap_or(&self.limits.per_ip_max);
-        let of_ip = self.by_ip.get(&ip).copied().unwrap_or(0);
-        if of_ip >= max {
+        let ip_count = self.by_ip.get(&ip).copied().unwrap_or(0);
+        if ip_count >= max {
             return Err(max);
         }
-        self.by_ip.insert(ip, of_ip + 1);
+        self.by_ip.insert(ip, ip_count + 1);
         self.total += 1;
         if let Some((open, _)) = self.by_listener.get_mut(listener) {
             *open += 1;
@@ -132,26 +134,26 @@ impl Connections {
         Ok(())
     }
 
-    /// A connection that was taken in has ended.
+    /// Unregisters a connection that has closed.
     pub fn close(&mut self, listener: &str, ip: IpAddr) {
         self.total = self.total.saturating_sub(1);
         if let Some((open, _)) = self.by_listener.get_mut(listener) {
             *open = open.saturating_sub(1);
         }
-        if let Some(of_ip) = self.by_ip.get_mut(&ip) {
-            *of_ip = of_ip.saturating_sub(1);
-            if *of_ip == 0 {
+        if let Some(ip_count) = self.by_ip.get_mut(&ip) {
+            *ip_count = ip_count.saturating_sub(1);
+            if *ip_count == 0 {
                 self.by_ip.remove(&ip);
             }
         }
     }
 
-    /// How many connections must end, on listeners that are not protected.
+    /// Returns the number of connections above `max.connections`. That many must be closed on unprotected listeners.
     pub fn excess(&self) -> usize {
         self.total.saturating_sub(self.limits.total_max)
     }
 
-    /// Whether a connection of this listener may be ended for one of another.
+    /// Returns true if the listener is protected, so its connections are not closed to make room for others.
     pub fn is_protected(&self, listener: &str) -> bool {
         self.limits.listeners.get(listener).is_some_and(|limits| limits.is_protected)
     }
@@ -230,7 +232,7 @@ mod tests {
         let mut served = |now: i64, ip| {
             (0..100).take_while(|_| connections.arrive_from(Timestamp(NOW.0 + now), ip).is_ok()).count()
         };
-        assert_eq!((served(0, AWAY), served(0, HOME)), (10, 20), "ten seconds at once");
+        assert_eq!((served(0, AWAY), served(0, HOME)), (10, 20), "a burst of ten seconds");
         assert_eq!((served(3_000, AWAY), served(3_000, HOME)), (3, 6));
         connections.limit(mk_limits(9, 9));
         assert_eq!(connections.arrive_from(NOW, AWAY), Ok(()));
@@ -248,8 +250,8 @@ mod tests {
     fn arrivals_wait_for_the_slower_of_two_rates() {
         let mut connections = mk_connections(mk_limits(9, 9));
         let waits: Vec<_> = (0..21).map(|_| connections.arrive(NOW, "CLIENT")).collect();
-        assert_eq!((waits[19], waits[20]), (0, 500), "2 a second of the broker");
+        assert_eq!((waits[19], waits[20]), (0, 500), "the broker allows 2 per second");
         let waits: Vec<_> = (0..51).map(|_| connections.arrive(NOW, "BROKER")).collect();
-        assert_eq!((waits[49], waits[50]), (0, 200), "5 a second of its own");
+        assert_eq!((waits[49], waits[50]), (0, 200), "the listener allows 5 per second");
     }
 }

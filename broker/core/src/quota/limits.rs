@@ -1,21 +1,21 @@
-//! Which limit holds for a client, and with whom the client shares it.
+//! Resolves which quota applies to a client, and which connections share it.
 //!
-//! The first of these that is set holds. A limit for a user is shared by all clients of that user; a default gives each name a
-//! limit of its own.
+//! The first quota in this table that is set applies. A user's quota is shared by all clients of that user. A default quota gives
+//! each name a separate limit.
 //!
-//! | set for | shared by |
+//! | set for | shared by connections with the same |
 //! |---|---|
-//! | the user and the client id | connections of both |
-//! | the user and all client ids | the same |
-//! | the user | those of the user |
-//! | all users and the client id | connections of both |
-//! | all users and all client ids | the same |
-//! | all users | those of the user |
-//! | the client id | those of the client id |
-//! | all client ids | the same |
+//! | the user and the client id | user and client id |
+//! | the user and the default client id | user and client id |
+//! | the user | user |
+//! | the default user and the client id | user and client id |
+//! | the default user and the default client id | user and client id |
+//! | the default user | user |
+//! | the client id | client id |
+//! | the default client id | client id |
 //!
-//! Source: `ClientQuotaManager` of Apache Kafka. Deliberate difference: there a client without a client id escapes the limits
-//! of all client ids.
+//! Source: `ClientQuotaManager` of Apache Kafka. Deliberate difference: in Kafka, a client without a client id is exempt from the
+//! default client id quota.
 
 use std::collections::HashMap;
 
@@ -23,33 +23,33 @@ use bytestring::ByteString;
 
 use crate::metadata::{ClientQuotas, QuotaEntity};
 
-/// The types of an entity.
+/// The entity type of users.
 pub const USER: &str = "user";
-/// See [`USER`].
+/// The entity type of client ids.
 pub const CLIENT_ID: &str = "client-id";
-/// See [`USER`].
+/// The entity type of IP addresses.
 pub const IP: &str = "ip";
 
-/// What is limited.
+/// A quota type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Bytes of Produce requests a second.
+    /// Bytes of Produce requests per second.
     Produced,
-    /// Bytes of fetched records a second.
+    /// Bytes of fetched records per second.
     Fetched,
     /// Time spent on requests, in percent of one processor.
     Time,
-    /// Partitions created and deleted a second.
+    /// Partitions created and deleted per second.
     Mutations,
-    /// New connections of one address a second.
+    /// New connections per second from one address.
     Connections,
 }
 
 impl Kind {
-    /// Those for users and client ids.
+    /// The quota types that apply to users and client ids.
     pub const OF_CLIENTS: [Self; 4] = [Self::Produced, Self::Fetched, Self::Time, Self::Mutations];
 
-    /// Its key, as Kafka calls it.
+    /// Returns Kafka's configuration key for this quota type.
     pub const fn key(self) -> &'static str {
         match self {
             Self::Produced => "producer_byte_rate",
@@ -61,24 +61,24 @@ impl Kind {
     }
 }
 
-/// Who shares a limit: the connections of a user, of a client id, or of both.
+/// Identifies the connections that share a quota: those of a user, of a client id, or of both.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Payer {
-    /// `None` where any user does.
+    /// `None` if the quota is shared across users.
     pub user: Option<ByteString>,
-    /// `None` where any client does.
+    /// `None` if the quota is shared across client ids.
     pub client_id: Option<ByteString>,
 }
 
 impl Payer {
-    /// The same, without a hold on the request that the names are slices of.
+    /// Returns a copy that does not keep the request's buffer in memory.
     pub fn to_owned(&self) -> Self {
         let owned = |name: &ByteString| ByteString::from(&**name);
         Self { user: self.user.as_ref().map(owned), client_id: self.client_id.as_ref().map(owned) }
     }
 }
 
-/// The limits of one kind.
+/// All configured limits of one quota type.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Limits {
     users: HashMap<ByteString, OfUser>,
@@ -112,11 +112,11 @@ impl OfClients {
 }
 
 impl Limits {
-    /// The limits of `kind` among all quotas.
+    /// Extracts the limits of type `kind` from all quotas.
     pub fn new(quotas: &ClientQuotas, kind: Kind) -> Self {
         let mut limits = Self::default();
         for (entity, values) in quotas.iter() {
-            // A log of Apache Kafka may hold what is no number.
+            // A log written by Apache Kafka may contain NaN.
             if let Some(rate) = values.get(kind.key()).filter(|rate| **rate > 0.0) {
                 limits.set(entity, *rate);
             }
@@ -138,24 +138,24 @@ impl Limits {
         }
     }
 
-    /// Whether nobody has one.
+    /// Returns true if no limit of this type is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What a client may use a second, and who shares it.
+    /// Returns the rate per second that applies to a client, and the key under which it is shared.
     pub fn of(&self, user: &ByteString, client_id: &ByteString) -> Option<(f64, Payer)> {
-        let payer = |by_user: bool, by_client: bool| Payer {
+        let key = |by_user: bool, by_client: bool| Payer {
             user: by_user.then(|| user.clone()),
             client_id: by_client.then(|| client_id.clone()),
         };
-        let of_user = |limits: &OfUser| {
-            let alone = limits.clients.of(client_id).map(|rate| (rate, payer(true, true)));
-            alone.or_else(|| limits.together.map(|rate| (rate, payer(true, false))))
+        let user_limit = |limits: &OfUser| {
+            let alone = limits.clients.of(client_id).map(|rate| (rate, key(true, true)));
+            alone.or_else(|| limits.together.map(|rate| (rate, key(true, false))))
         };
-        let named = self.users.get(user).and_then(of_user);
-        let of_client = || self.clients.of(client_id).map(|rate| (rate, payer(false, true)));
-        named.or_else(|| of_user(&self.all_users)).or_else(of_client)
+        let named = self.users.get(user).and_then(user_limit);
+        let client_limit = || self.clients.of(client_id).map(|rate| (rate, key(false, true)));
+        named.or_else(|| user_limit(&self.all_users)).or_else(client_limit)
     }
 }
 
@@ -174,7 +174,7 @@ mod tests {
         quota_record(&entity.collect(), &key.into(), Some(value))
     }
 
-    /// From the first that holds to the last.
+    /// The quota levels in order of precedence.
     const LEVELS: [(&Names<'_>, (bool, bool)); 8] = [
         (&[(USER, Some("alice")), (CLIENT_ID, Some("app"))], (true, true)),
         (&[(USER, Some("alice")), (CLIENT_ID, None)], (true, true)),
@@ -197,11 +197,11 @@ mod tests {
             }
             let limits = Limits::new(image.quotas(), Kind::Produced);
             let expected = LEVELS.get(first).map(|(_, (by_user, by_client))| {
-                let payer = Payer {
+                let key = Payer {
                     user: by_user.then(|| user.clone()),
                     client_id: by_client.then(|| client_id.clone()),
                 };
-                ((first + 1) as f64, payer)
+                ((first + 1) as f64, key)
             });
             assert_eq!(limits.of(&user, &client_id), expected, "{first}");
             assert_eq!(limits.is_empty(), first == LEVELS.len());

@@ -1,10 +1,9 @@
-//! How many connections one address may have, as the keys state it: `max.connections.per.ip` and its overrides, a list of
-//! `host:number`.
+//! Parses and validates `max.connections.per.ip` and its overrides, which are a list of `host:number` entries.
 
 use crate::config::broker::server;
 use crate::config::{ConfigError, Properties, list};
 
-/// Refuses limits that cannot be meant.
+/// Rejects malformed overrides, and a limit of zero without any override.
 pub fn check(properties: &Properties) -> Result<(), ConfigError> {
     if let Some(entry) = entries(properties).find(|entry| parse(entry).is_none()) {
         return Err(ConfigError(format!("max.connections.per.ip.overrides: {entry} is not host:number")));
@@ -17,7 +16,7 @@ pub fn check(properties: &Properties) -> Result<(), ConfigError> {
     Err(ConfigError(reason.to_owned()))
 }
 
-/// The hosts that have a limit of their own. Addresses come without their brackets.
+/// Returns the hosts that have an override, with their limits. Brackets are removed from IPv6 addresses.
 pub fn overrides(properties: &Properties) -> impl Iterator<Item = (&str, usize)> {
     entries(properties).filter_map(parse)
 }

@@ -1,7 +1,7 @@
-//! How many events a second there were lately, and how long to hold the next one back.
+//! Measures the recent rate of events and computes how long to delay the next one.
 //!
-//! Time is cut into windows; the oldest are dropped. The span that a rate is taken over never shrinks below all windows
-//! but one, so that a burst after a pause is let through and paid for afterwards.
+//! Time is divided into windows, and the oldest windows are dropped. The rate is always measured over at least all windows but
+//! one, so a burst after an idle period is allowed and delays the events that follow it.
 //!
 //! Source: `Rate`, `SampledStat` and `QuotaUtils` of Apache Kafka.
 
@@ -12,27 +12,27 @@ use milena_protocol::Timestamp;
 /// `quota.window.num` windows of `quota.window.size.seconds`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Windows {
-    /// How many are kept, at least one.
+    /// The number of windows to keep, at least one.
     pub count: usize,
-    /// Length of one in milliseconds, more than zero. No event is held back for longer.
+    /// The length of one window in milliseconds, greater than zero. It is also the maximum delay of an event.
     pub length_ms: i64,
 }
 
-/// Events of the last windows.
+/// The event counts of the most recent windows.
 #[derive(Debug, Clone)]
 pub struct Rate {
     windows: Windows,
-    /// Begin and events of each window in which there were some, oldest first.
+    /// The start time and event count of each non-empty window, oldest first.
     samples: VecDeque<(Timestamp, u32)>,
 }
 
 impl Rate {
-    /// No event yet.
+    /// Creates a rate with no events.
     pub fn new(windows: Windows) -> Self {
         Self { windows, samples: VecDeque::new() }
     }
 
-    /// Counts an event and tells how long it is to be held back where `limit` a second are allowed, in milliseconds.
+    /// Counts an event. Returns the milliseconds by which to delay it to stay within `limit` events per second.
     pub fn record(&mut self, now: Timestamp, limit: i32) -> i64 {
         let Windows { count, length_ms } = self.windows;
         let span_ms = length_ms.saturating_mul(i64::try_from(count).unwrap_or(i64::MAX));
@@ -49,11 +49,11 @@ impl Rate {
             return 0;
         }
         let wait_ms = (rate - limit) / limit * measured_ms as f64;
-        // Infinite where nothing is allowed.
+        // `wait_ms` is infinite if the limit is 0.
         if wait_ms < length_ms as f64 { wait_ms.round() as i64 } else { length_ms }
     }
 
-    /// The time since the oldest window began, as if all windows but the newest were full.
+    /// Returns the time since the start of the oldest window, padded to at least all windows but one.
     fn measured_ms(&self, now: Timestamp) -> i64 {
         let length_ms = self.windows.length_ms;
         let elapsed_ms = self.samples.front().map_or(0, |(begin, _)| now.ms_since(*begin).max(0));
@@ -75,7 +75,7 @@ mod tests {
         let now = Timestamp(50_000);
         let waits: Vec<i64> = (0..21).map(|_| rate.record(now, 2)).collect();
         assert_eq!(waits[..20], [0; 20]);
-        assert_eq!(waits[20], 500, "0.1 a second too many over ten seconds");
+        assert_eq!(waits[20], 500, "0.1 per second over the limit for ten seconds");
         assert_eq!(rate.record(now, 2), 1_000);
         assert_eq!(rate.record(now, 2), 1_000, "never longer than a window");
     }
@@ -87,7 +87,7 @@ mod tests {
             rate.record(Timestamp(0), 2);
         }
         assert!(rate.record(Timestamp(10_000), 2) > 0);
-        assert_eq!(rate.record(Timestamp(11_000), 2), 0, "the first window is forgotten");
+        assert_eq!(rate.record(Timestamp(11_000), 2), 0, "the first window has expired");
         assert_eq!(rate.samples, [(Timestamp(10_000), 1), (Timestamp(11_000), 1)]);
     }
 

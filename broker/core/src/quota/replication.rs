@@ -1,7 +1,7 @@
-//! How much is replicated of partitions that are throttled (KIP-73): who is, and whether it is too much at the moment.
+//! Replication throttles (KIP-73): which replicas are throttled, and whether the byte rate exceeds the limit.
 //!
-//! Nothing is held back in the middle: a replica that is behind is left out while the rate is above the limit. One that is
-//! in sync never is, so that a throttle cannot shrink an ISR.
+//! Fetches are never delayed. Instead, an out-of-sync replica is skipped while the rate is above the limit. An in-sync replica is
+//! never skipped, so a throttle cannot shrink an ISR.
 //!
 //! Source: `ReplicationQuotaManager` and `SimpleRate` of Apache Kafka.
 
@@ -11,20 +11,20 @@ use milena_protocol::{NodeId, PartitionIndex, Timestamp};
 
 use super::Windows;
 
-/// The value of `leader.replication.throttled.replicas` or its counterpart of followers.
+/// The value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Throttled {
-    /// None.
+    /// No replicas are throttled.
     #[default]
     Nobody,
     /// All replicas of the topic: `*`.
     Everybody,
-    /// These: `partition:broker,...`.
+    /// The listed replicas: `partition:broker,...`.
     Replicas(BTreeSet<(PartitionIndex, NodeId)>),
 }
 
 impl Throttled {
-    /// The entries of a valid value; what is none is left out.
+    /// Parses the entries of a configuration value. Malformed entries are skipped.
     pub fn of(entries: &[String]) -> Self {
         let replica = |entry: &String| {
             let (partition, broker) = entry.split_once(':')?;
@@ -37,7 +37,7 @@ impl Throttled {
         }
     }
 
-    /// Whether the replica of `partition` on `node` is.
+    /// Returns true if the replica of `partition` on `node` is throttled.
     pub fn includes(&self, partition: PartitionIndex, node: NodeId) -> bool {
         match self {
             Self::Nobody => false,
@@ -47,16 +47,16 @@ impl Throttled {
     }
 }
 
-/// Bytes of the last windows.
+/// The byte counts of the most recent windows.
 #[derive(Debug, Clone)]
 pub struct ByteRate {
     windows: Windows,
-    /// Begin and bytes of each window in which there were some, oldest first.
+    /// The start time and byte count of each non-empty window, oldest first.
     samples: VecDeque<(Timestamp, u64)>,
 }
 
 impl ByteRate {
-    /// Nothing yet.
+    /// Creates a rate with no recorded bytes.
     pub fn new(windows: Windows) -> Self {
         Self { windows, samples: VecDeque::new() }
     }
@@ -72,7 +72,8 @@ impl ByteRate {
         }
     }
 
-    /// Whether there were more than `limit` bytes a second, over the windows that are known, and one at least.
+    /// Returns true if the rate exceeds `limit` bytes per second. It is measured since the oldest retained window began, and over
+    /// at least one window.
     pub fn is_above(&mut self, now: Timestamp, limit: u64) -> bool {
         self.forget(now);
         let Some((begin, _)) = self.samples.front() else { return false };
@@ -95,15 +96,15 @@ mod tests {
 
     #[test]
     fn entries_name_replicas() {
-        let of = |text: &str| Throttled::of(&text.split(',').map(str::to_owned).collect::<Vec<_>>());
+        let parse = |text: &str| Throttled::of(&text.split(',').map(str::to_owned).collect::<Vec<_>>());
         let includes = |throttled: &Throttled, partition, node| {
             throttled.includes(PartitionIndex(partition), NodeId(node))
         };
         assert!(!includes(&Throttled::of(&[]), 0, 1));
-        assert!(includes(&of("*"), 7, 9));
-        let some = of("0:1,3:2");
-        let seen = [(0, 1), (3, 2), (0, 2), (3, 1)].map(|(partition, node)| includes(&some, partition, node));
-        assert_eq!(seen, [true, true, false, false]);
+        assert!(includes(&parse("*"), 7, 9));
+        let some = parse("0:1,3:2");
+        let included = [(0, 1), (3, 2), (0, 2), (3, 1)].map(|(partition, node)| includes(&some, partition, node));
+        assert_eq!(included, [true, true, false, false]);
     }
 
     #[test]
@@ -112,11 +113,11 @@ mod tests {
         assert!(!rate.is_above(Timestamp(0), 0), "nothing was sent");
         rate.record(Timestamp(0), 5_000);
         assert!(rate.is_above(Timestamp(0), 4_999));
-        assert!(!rate.is_above(Timestamp(0), 5_000), "a window is the shortest time");
+        assert!(!rate.is_above(Timestamp(0), 5_000), "the rate is measured over at least one window");
         assert!(rate.is_above(Timestamp(4_000), 1_249));
         assert!(!rate.is_above(Timestamp(5_000), 1_000));
         rate.record(Timestamp(6_000), 1_000);
-        assert!(!rate.is_above(Timestamp(11_000), 1_000), "the first window is forgotten");
+        assert!(!rate.is_above(Timestamp(11_000), 1_000), "the first window has expired");
         assert!(rate.is_above(Timestamp(11_000), 199));
     }
 }

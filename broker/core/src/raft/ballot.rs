@@ -1,4 +1,4 @@
-//! The count of an election: who was asked, who granted, who refused.
+//! Counts the granted and rejected votes of an election.
 
 use std::collections::BTreeSet;
 
@@ -14,18 +14,18 @@ pub(super) struct Ballot {
 }
 
 impl Ballot {
-    /// The local vote alone.
+    /// Creates a ballot that has only the local node's vote.
     pub(super) fn of(local: NodeId) -> Self {
         Self { granting: BTreeSet::from([local]), refusing: BTreeSet::new() }
     }
 
     pub(super) fn record(&mut self, from: NodeId, granted: bool) {
-        let (into, out_of) = if granted {
+        let (into, other) = if granted {
             (&mut self.granting, &mut self.refusing)
         } else {
             (&mut self.refusing, &mut self.granting)
         };
-        out_of.remove(&from);
+        other.remove(&from);
         into.insert(from);
     }
 

@@ -1,4 +1,4 @@
-//! Standing for election, and changing epochs.
+//! Elections and epoch changes.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
 
@@ -8,46 +8,47 @@ use super::{
     VoteRequest,
 };
 
-/// The pause of a candidate that lost, at first; it doubles with each election in a row that has no winner.
+/// The initial backoff after a lost election. It doubles with each consecutive election that has no winner.
 const FIRST_PAUSE_MS: i64 = 50;
-/// How much later each further voter stands when the connection to the leader breaks, so that not all stand at once.
+/// The delay between voters that start an election after the connection to the leader breaks, so that they do not all start at
+/// once.
 pub(super) const STAGGER_MS: i64 = 40;
 
 impl Raft {
-    /// Asks for pre-votes in the epoch it is in.
-    pub(super) fn become_prospective(&mut self, turn: &mut Turn<'_>) {
-        let deadline = self.election_deadline(turn.now);
+    /// Becomes prospective and requests pre-votes in the current epoch.
+    pub(super) fn become_prospective(&mut self, context: &mut Turn<'_>) {
+        let deadline = self.election_deadline(context.now);
         self.peers.reset();
         self.role = Role::Prospective { ballot: Ballot::of(self.settings.local.id), deadline };
-        self.count(turn);
+        self.count(context);
     }
 
-    fn become_candidate(&mut self, turn: &mut Turn<'_>) {
+    fn become_candidate(&mut self, context: &mut Turn<'_>) {
         let epoch = LeaderEpoch(self.election.epoch.0 + 1);
         self.election = ElectionState { epoch, leader: None, voted: Some(self.settings.local) };
         self.leader_endpoints.clear();
-        self.persist(turn);
-        let deadline = self.election_deadline(turn.now);
+        self.persist(context);
+        let deadline = self.election_deadline(context.now);
         self.peers.reset();
         self.role = Role::Candidate { ballot: Ballot::of(self.settings.local.id), deadline };
-        self.count(turn);
+        self.count(context);
     }
 
-    /// Leaves every role for a higher epoch, or for none in this one. The election timeout goes on.
+    /// Becomes unattached in `epoch`, which is the current epoch or a higher one. A running election timer is kept.
     pub(super) fn become_unattached(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
     ) {
         assert!(epoch >= self.election.epoch, "the quorum epoch must not decrease");
-        self.leave_leadership(turn);
+        self.leave_leadership(context);
         let voted = self.election.voted.filter(|_| epoch == self.election.epoch);
         let election = ElectionState { epoch, leader, voted };
         self.leader_endpoints.clear();
         if election != self.election {
             self.election = election;
-            self.persist(turn);
+            self.persist(context);
         }
         let running = match &self.role {
             Role::Unattached { deadline } => *deadline,
@@ -56,48 +57,48 @@ impl Raft {
             | Role::Resigned { deadline, .. } => Some(*deadline),
             _ => None,
         };
-        let deadline = self.may_stand().then(|| match running.filter(|deadline| *deadline > turn.now) {
+        let deadline = self.may_stand().then(|| match running.filter(|deadline| *deadline > context.now) {
             Some(deadline) => deadline,
-            None => self.election_deadline(turn.now),
+            None => self.election_deadline(context.now),
         });
         self.peers.reset();
         self.role = Role::Unattached { deadline };
     }
 
-    /// Follows the leader of `epoch`, which is reached at `endpoints`.
+    /// Becomes a follower of the leader of `epoch`, which has these endpoints.
     pub(super) fn become_follower(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         epoch: LeaderEpoch,
         leader: NodeId,
         endpoints: Vec<Endpoint>,
     ) {
         assert!(epoch >= self.election.epoch, "the quorum epoch must not decrease");
-        self.leave_leadership(turn);
+        self.leave_leadership(context);
         let voted = self.election.voted.filter(|_| epoch == self.election.epoch);
         if voted.is_some_and(|voted| voted.id == leader) {
-            self.follows_its_choice(turn, epoch);
+            self.follows_its_choice(context, epoch);
         }
         let election = ElectionState { epoch, leader: Some(leader), voted };
         if election != self.election {
             self.election = election;
-            self.persist(turn);
+            self.persist(context);
         }
         self.failed_elections = 0;
-        self.follow_known(turn, endpoints);
+        self.follow_known(context, endpoints);
     }
 
-    /// Follows the leader that is known already.
-    pub(super) fn follow_known(&mut self, turn: &mut Turn<'_>, endpoints: Vec<Endpoint>) {
+    /// Becomes a follower of the leader that is already recorded.
+    pub(super) fn follow_known(&mut self, context: &mut Turn<'_>, endpoints: Vec<Endpoint>) {
         self.leader_endpoints = endpoints;
         self.peers.reset();
-        self.role = Role::Follower(Following::new(turn.now, &self.settings));
+        self.role = Role::Follower(Following::new(context.now, &self.settings));
     }
 
-    /// Takes in who leads, as another node says. A leader of this epoch without an address counts once it has one.
+    /// Applies the leader and epoch that another node reported. A leader is followed only once its address is known.
     pub(super) fn learn(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
         endpoints: &[Endpoint],
@@ -115,18 +116,18 @@ impl Raft {
         let has_address = super::voters::address(&endpoints, &self.settings.listener).is_some();
         match leader.filter(|_| has_address) {
             Some(leader) if epoch > self.election.epoch => {
-                self.become_follower(turn, epoch, leader, endpoints);
+                self.become_follower(context, epoch, leader, endpoints);
             }
             Some(leader) if epoch == self.election.epoch && self.may_follow(leader) => {
-                self.become_follower(turn, epoch, leader, endpoints);
+                self.become_follower(context, epoch, leader, endpoints);
             }
-            _ if epoch > self.election.epoch => self.become_unattached(turn, epoch, None),
+            _ if epoch > self.election.epoch => self.become_unattached(context, epoch, None),
             _ => {}
         }
     }
 
-    /// Whether a leader of this epoch is news. A prospective voter that lost touch with the leader it knew finds back by
-    /// losing its election, not by being told what it knows.
+    /// Returns true if this node should follow a reported leader of the current epoch. A prospective voter that lost contact with
+    /// its leader returns to it only by losing the pre-vote, not because a peer names that same leader.
     fn may_follow(&self, leader: NodeId) -> bool {
         match &self.role {
             Role::Unattached { .. } => true,
@@ -135,40 +136,40 @@ impl Raft {
         }
     }
 
-    /// An unattached voter waits for its timeout; everybody asks around who leads.
-    pub(super) fn poll_unattached(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
+    /// Starts an election when a voter's timeout expires. Until then, fetches from other nodes to discover the leader.
+    pub(super) fn poll_unattached(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
         let Role::Unattached { deadline } = self.role else { return None };
         if self.may_stand() && !self.is_stopping {
-            let deadline = deadline.unwrap_or(turn.now);
-            if deadline <= turn.now {
-                self.become_prospective(turn);
-                return Some(turn.now);
+            let deadline = deadline.unwrap_or(context.now);
+            if deadline <= context.now {
+                self.become_prospective(context);
+                return Some(context.now);
             }
         }
-        self.fetch_from_anybody(turn);
+        self.fetch_from_anybody(context);
         deadline.filter(|_| self.may_stand() && !self.is_stopping)
     }
 
-    /// Asks those who did not vote yet.
-    pub(super) fn poll_election(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
+    /// Sends vote requests to the voters that have not responded, and handles the election timeout.
+    pub(super) fn poll_election(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
         let (ballot, deadline, pre_vote) = match &self.role {
             Role::Prospective { ballot, deadline } => (ballot.clone(), *deadline, true),
             Role::Candidate { ballot, deadline } => (ballot.clone(), *deadline, false),
             _ => return None,
         };
-        if deadline <= turn.now {
+        if deadline <= context.now {
             if pre_vote && ballot.is_won(self.voters.current()) && self.may_be_candidate(true) {
-                self.become_candidate(turn);
+                self.become_candidate(context);
             } else {
-                self.end_election(turn, pre_vote);
+                self.end_election(context, pre_vote);
             }
-            return Some(turn.now);
+            return Some(context.now);
         }
         if !ballot.is_lost(self.voters.current()) {
             for (key, to) in self.others() {
                 if ballot.is_open(key.id) {
                     let request = PeerRequest::Vote(self.vote_request(key, pre_vote));
-                    self.peers.send(turn, to, request);
+                    self.peers.send(context, to, request);
                 }
             }
         }
@@ -185,7 +186,7 @@ impl Raft {
         }
     }
 
-    /// Every other voter and where it is reached.
+    /// Returns all other voters with their addresses.
     pub(super) fn others(&self) -> Vec<(ReplicaKey, Address)> {
         let voters = self.voters.current().voters.iter();
         let others = voters.filter(|voter| !voter.key.matches(&self.settings.local));
@@ -199,50 +200,51 @@ impl Raft {
 
     pub(super) fn on_vote(
         &mut self,
-        turn: &mut Turn<'_>,
-        asked: &VoteRequest,
-        answer: &Answer,
+        context: &mut Turn<'_>,
+        request: &VoteRequest,
+        response: &Answer,
         granted: bool,
     ) {
-        if answer.epoch > self.election.epoch || answer.leader.is_some() {
-            self.learn(turn, answer.epoch, answer.leader, &answer.endpoints);
+        if response.epoch > self.election.epoch || response.leader.is_some() {
+            self.learn(context, response.epoch, response.leader, &response.endpoints);
         }
-        let Some(voter) = asked.voter else { return };
-        if asked.pre_vote && answer.error == ErrorCode::None && answer.leader.is_none() {
+        let Some(voter) = request.voter else { return };
+        if request.pre_vote && response.error == ErrorCode::None && response.leader.is_none() {
             self.met(voter.id, granted);
         }
         match &mut self.role {
-            Role::Prospective { ballot, .. } if asked.pre_vote => ballot.record(voter.id, granted),
-            Role::Candidate { ballot, .. } if !asked.pre_vote => ballot.record(voter.id, granted),
+            Role::Prospective { ballot, .. } if request.pre_vote => ballot.record(voter.id, granted),
+            Role::Candidate { ballot, .. } if !request.pre_vote => ballot.record(voter.id, granted),
             _ => return,
         }
-        if asked.epoch == self.election.epoch {
-            self.count(turn);
+        if request.epoch == self.election.epoch {
+            self.count(context);
         }
     }
 
-    /// A vote that never came. One who does not know pre-votes is stood for without (KIP-996).
-    pub(super) fn on_vote_lost(&mut self, turn: &mut Turn<'_>, asked: &VoteRequest, lost: Lost) {
-        if let Some(voter) = asked.voter.filter(|_| asked.pre_vote && self.newcomer.is_some()) {
+    /// Handles a vote request that got no response. If the peer does not support pre-votes, this node becomes a candidate without
+    /// them (KIP-996).
+    pub(super) fn on_vote_lost(&mut self, context: &mut Turn<'_>, request: &VoteRequest, failure: Lost) {
+        if let Some(voter) = request.voter.filter(|_| request.pre_vote && self.newcomer.is_some()) {
             self.missed(voter.id);
-            return self.count(turn);
+            return self.count(context);
         }
-        if lost == Lost::Unsupported && asked.pre_vote && matches!(self.role, Role::Prospective { .. }) {
-            self.become_candidate(turn);
+        if failure == Lost::Unsupported && request.pre_vote && matches!(self.role, Role::Prospective { .. }) {
+            self.become_candidate(context);
         }
     }
 
-    /// Moves on once a majority has granted or refused.
-    fn count(&mut self, turn: &mut Turn<'_>) {
+    /// Changes the role once a majority has granted or rejected the vote.
+    fn count(&mut self, context: &mut Turn<'_>) {
         let voters = self.voters.current();
         match &self.role {
             Role::Prospective { ballot, .. } if ballot.is_won(voters) && self.may_be_candidate(false) => {
-                self.become_candidate(turn);
+                self.become_candidate(context);
             }
-            Role::Prospective { ballot, .. } if ballot.is_lost(voters) => self.end_election(turn, true),
-            Role::Candidate { ballot, .. } if ballot.is_won(voters) => self.become_leader(turn),
+            Role::Prospective { ballot, .. } if ballot.is_lost(voters) => self.end_election(context, true),
+            Role::Candidate { ballot, .. } if ballot.is_won(voters) => self.become_leader(context),
             Role::Candidate { ballot, .. } if ballot.is_lost(voters) => {
-                let pause = turn.now.plus_ms(self.pause_ms());
+                let pause = context.now.plus_ms(self.pause_ms());
                 if let Role::Candidate { deadline, .. } = &mut self.role {
                     *deadline = pause.min(*deadline);
                 }
@@ -251,25 +253,25 @@ impl Raft {
         }
     }
 
-    /// An election ends without a winner: back to the leader that is known, or another try after a pause.
-    fn end_election(&mut self, turn: &mut Turn<'_>, was_prospective: bool) {
+    /// Ends an election without a winner. The node returns to the known leader or retries after a backoff.
+    fn end_election(&mut self, context: &mut Turn<'_>, was_prospective: bool) {
         if !was_prospective {
-            return self.become_prospective(turn);
+            return self.become_prospective(context);
         }
         if self.election.leader.is_some_and(|leader| leader != self.settings.local.id)
             && self.leader_address().is_some()
         {
             let endpoints = self.leader_endpoints.clone();
-            let pause = turn.now.plus_ms(self.pause_ms());
-            self.follow_known(turn, endpoints);
+            let pause = context.now.plus_ms(self.pause_ms());
+            self.follow_known(context, endpoints);
             return self.rest_until(pause);
         }
-        let pause = turn.now.plus_ms(self.pause_ms());
-        self.become_unattached(turn, self.election.epoch, self.election.leader);
+        let pause = context.now.plus_ms(self.pause_ms());
+        self.become_unattached(context, self.election.epoch, self.election.leader);
         self.role = Role::Unattached { deadline: Some(pause) };
     }
 
-    /// Random, so that two candidates do not meet again, and longer each time.
+    /// Returns the backoff before the next election. It is random to avoid repeated split votes, and increases with each failure.
     fn pause_ms(&mut self) -> i64 {
         let max_ms = self.settings.election_backoff_max_ms.max(1);
         let base_ms = (FIRST_PAUSE_MS << self.failed_elections.min(10)).min(max_ms);
@@ -277,10 +279,10 @@ impl Raft {
         base_ms / 2 + self.random_below(base_ms)
     }
 
-    fn leave_leadership(&mut self, turn: &mut Turn<'_>) {
+    fn leave_leadership(&mut self, context: &mut Turn<'_>) {
         if matches!(self.role, Role::Leader(_)) {
-            self.refuse_parked(turn);
-            turn.outputs.push(super::Output::Resigned);
+            self.refuse_parked(context);
+            context.outputs.push(super::Output::Resigned);
         }
     }
 }

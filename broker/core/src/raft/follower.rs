@@ -1,4 +1,4 @@
-//! Following a leader: Fetch by Fetch, the snapshot where the leader's log begins later, and what ends it.
+//! The follower role: fetching records, fetching a snapshot if the leader's log starts too late, and detecting a lost leader.
 
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 
@@ -9,27 +9,28 @@ use super::{
     SnapshotChunk, Turn, voters,
 };
 
-/// Fetch timeouts between two looks at whether the leader knows where this voter is reached.
+/// The interval, in fetch timeouts, between checks that the leader has this voter's current endpoints.
 const UPDATE_VOTER_FETCH_TIMEOUTS: i64 = 3;
-/// The longest a leader holds a Fetch without news, as Apache Kafka's replicas ask.
+/// The maximum time that the leader may delay an empty Fetch response. Apache Kafka's replicas use the same value.
 const FETCH_WAIT_MS_MAX: i64 = 500;
 
-/// What a follower knows.
+/// The state of the follower role.
 #[derive(Debug, Clone)]
 pub(super) struct Following {
-    /// Without a Fetch until then, a voter stands.
+    /// A voter starts an election if no fetch succeeds before this time.
     fetch_deadline: Timestamp,
-    /// The connection broke, or the leader ended its epoch: a voter stands then.
+    /// An earlier time to start an election, set when the connection breaks or the leader ends its epoch.
     stand_at: Option<Timestamp>,
-    /// It has just lost an election: others hear the leader, and another broken connection is no news before.
+    /// Set after a lost pre-vote, which shows that other voters still reach the leader. Until this time, a broken connection does
+    /// not start an election.
     rests_until: Option<Timestamp>,
-    /// The leader answered a Fetch in this epoch.
+    /// True if a fetch from the leader has succeeded in this epoch.
     has_fetched: bool,
-    /// The shell is changing the log; the next Fetch waits for its new end.
+    /// True while the caller changes the log. The next Fetch waits for the new log end.
     pub(super) is_appending: bool,
-    /// What the leader said is committed.
+    /// The high watermark that the leader reported.
     leader_committed: Option<Offset>,
-    /// The snapshot that is being fetched, and how much of it is here.
+    /// The snapshot that is being fetched, and the number of bytes received.
     snapshot: Option<(LogEnd, u64)>,
     update_voter_at: Timestamp,
     has_updated_leader: bool,
@@ -50,7 +51,7 @@ impl Following {
         }
     }
 
-    /// Whether the leader lives, as far as this follower can tell.
+    /// Returns true if a fetch from the leader succeeded within the fetch timeout.
     pub(super) fn hears(&self, now: Timestamp) -> bool {
         self.has_fetched && now < self.fetch_deadline
     }
@@ -64,41 +65,41 @@ impl Following {
 }
 
 impl Raft {
-    pub(super) fn poll_follower(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
-        let stands = self.may_stand() && !self.is_stopping;
-        let Role::Follower(following) = &self.role else { return None };
-        let stand_at = following.stand_at.unwrap_or(following.fetch_deadline).min(following.fetch_deadline);
-        if stands && stand_at <= turn.now {
-            self.become_prospective(turn);
-            return Some(turn.now);
+    pub(super) fn poll_follower(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+        let may_campaign = self.may_stand() && !self.is_stopping;
+        let Role::Follower(follower) = &self.role else { return None };
+        let campaign_at = follower.stand_at.unwrap_or(follower.fetch_deadline).min(follower.fetch_deadline);
+        if may_campaign && campaign_at <= context.now {
+            self.become_prospective(context);
+            return Some(context.now);
         }
-        if following.is_appending {
-            return stands.then_some(stand_at);
+        if follower.is_appending {
+            return may_campaign.then_some(campaign_at);
         }
-        let update_at = following.update_voter_at;
+        let update_at = follower.update_voter_at;
         let leader = self.leader_address();
         if leader.as_ref().is_none_or(|address| self.peers.is_backing_off(address)) {
-            self.fetch_from_anybody(turn);
+            self.fetch_from_anybody(context);
         } else if let Some(leader) = leader {
-            self.ask_leader(turn, leader);
+            self.ask_leader(context, leader);
         }
-        let update_at = Some(update_at).filter(|update_at| *update_at > turn.now && self.settings.can_vote);
-        [stands.then_some(stand_at), update_at].into_iter().flatten().min()
+        let update_at = Some(update_at).filter(|update_at| *update_at > context.now && self.settings.can_vote);
+        [may_campaign.then_some(campaign_at), update_at].into_iter().flatten().min()
     }
 
-    fn ask_leader(&mut self, turn: &mut Turn<'_>, leader: Address) {
+    fn ask_leader(&mut self, context: &mut Turn<'_>, leader: Address) {
         if self.peers.has_any_in_flight() {
             return;
         }
-        let request = match self.membership_request(turn.now) {
+        let request = match self.membership_request(context.now) {
             Some(request) => request,
             None => self.fetch_request(),
         };
-        self.peers.send(turn, leader, request);
+        self.peers.send(context, leader, request);
     }
 
-    /// Fetches from somebody at random: whoever it is says who leads.
-    pub(super) fn fetch_from_anybody(&mut self, turn: &mut Turn<'_>) {
+    /// Fetches from a random node to discover the leader, which every response names.
+    pub(super) fn fetch_from_anybody(&mut self, context: &mut Turn<'_>) {
         if self.peers.has_any_in_flight() {
             return;
         }
@@ -112,7 +113,7 @@ impl Raft {
         let count = i64::try_from(addresses.len()).unwrap_or(i64::MAX);
         let chosen = usize::try_from(self.random_below(count)).unwrap_or_default();
         let request = self.fetch_request();
-        self.peers.send(turn, addresses.swap_remove(chosen), request);
+        self.peers.send(context, addresses.swap_remove(chosen), request);
     }
 
     fn fetch_request(&self) -> PeerRequest {
@@ -130,28 +131,28 @@ impl Raft {
         })
     }
 
-    /// What the leader should know of this replica first: a voter tells where it is reached, one that wants to be a voter
-    /// asks for it (KIP-853, KIP-1186).
+    /// Returns a membership request to send before the next fetch, if one is due. A voter updates its endpoints, and a node with
+    /// auto-join asks to be added (KIP-853, KIP-1186).
     fn membership_request(&mut self, now: Timestamp) -> Option<PeerRequest> {
         let period_ms = UPDATE_VOTER_FETCH_TIMEOUTS * self.settings.fetch_timeout_ms;
         let (me, is_voter, can_vote) = (self.introduction(), self.is_voter(), self.settings.can_vote);
         let current = self.voters.current();
-        let Role::Follower(following) = &mut self.role else { return None };
-        if !can_vote || following.update_voter_at > now {
+        let Role::Follower(follower) = &mut self.role else { return None };
+        if !can_vote || follower.update_voter_at > now {
             return None;
         }
-        following.update_voter_at = now.plus_ms(period_ms);
+        follower.update_voter_at = now.plus_ms(period_ms);
         let is_dynamic = current.kraft_version > 0;
         let recorded = current.by_id(me.key.id);
         if is_voter {
-            let is_news = if is_dynamic { recorded != Some(&me) } else { !following.has_updated_leader };
-            return is_news.then_some(PeerRequest::UpdateVoter { voter: me, epoch: self.election.epoch });
+            let is_changed = if is_dynamic { recorded != Some(&me) } else { !follower.has_updated_leader };
+            return is_changed.then_some(PeerRequest::UpdateVoter { voter: me, epoch: self.election.epoch });
         }
         if !is_dynamic || !self.settings.auto_join {
             return None;
         }
         Some(match recorded {
-            // The same node voted with another directory, which is gone.
+            // This node is still listed as a voter with an old directory, which no longer exists.
             Some(former) => PeerRequest::RemoveVoter(former.key),
             None => PeerRequest::AddVoter {
                 voter: me,
@@ -162,165 +163,166 @@ impl Raft {
     }
 
     pub(super) fn told_leader(&mut self) {
-        if let Role::Follower(following) = &mut self.role {
-            following.has_updated_leader = true;
+        if let Role::Follower(follower) = &mut self.role {
+            follower.has_updated_leader = true;
         }
     }
 
     pub(super) fn on_fetched(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         from: &Address,
-        answer: &Answer,
+        response: &Answer,
         (high_watermark, content): (Offset, FetchContent),
     ) {
         let epoch = self.election.epoch;
-        self.learn(turn, answer.epoch, answer.leader, &answer.endpoints);
-        let is_current = answer.epoch == epoch && self.election.epoch == epoch;
-        let is_leader = self.leader_address().as_ref() == Some(from) && answer.leader == self.election.leader;
-        if answer.error == ErrorCode::NotLeaderOrFollower && is_current && is_leader {
-            self.leader_is_gone(turn.now);
+        self.learn(context, response.epoch, response.leader, &response.endpoints);
+        let is_current = response.epoch == epoch && self.election.epoch == epoch;
+        let is_leader = self.leader_address().as_ref() == Some(from) && response.leader == self.election.leader;
+        if response.error == ErrorCode::NotLeaderOrFollower && is_current && is_leader {
+            self.leader_is_gone(context.now);
         }
-        let Role::Follower(following) = &mut self.role else {
-            return self.peers.back_off(from, turn.now, self.settings.retry_backoff_ms);
+        let Role::Follower(follower) = &mut self.role else {
+            return self.peers.back_off(from, context.now, self.settings.retry_backoff_ms);
         };
-        if answer.error != ErrorCode::None || !is_current || !is_leader {
-            return self.peers.back_off(from, turn.now, self.settings.retry_backoff_ms);
+        if response.error != ErrorCode::None || !is_current || !is_leader {
+            return self.peers.back_off(from, context.now, self.settings.retry_backoff_ms);
         }
-        following.heard(turn.now, self.settings.fetch_timeout_ms);
+        follower.heard(context.now, self.settings.fetch_timeout_ms);
         self.failed_elections = 0;
         match content {
             FetchContent::Records(records) => {
-                following.leader_committed = Some(high_watermark).filter(|offset| offset.0 >= 0);
+                follower.leader_committed = Some(high_watermark).filter(|offset| offset.0 >= 0);
                 if records.is_empty() {
-                    self.has_all_of(turn, high_watermark);
-                    self.take_commit(turn);
+                    self.has_all_of(context, high_watermark);
+                    self.take_commit(context);
                 } else {
-                    following.is_appending = true;
-                    turn.outputs.push(Output::Append(records));
+                    follower.is_appending = true;
+                    context.outputs.push(Output::Append(records));
                 }
             }
             FetchContent::Diverging(end) if end.offset < self.committed => {
                 let reason = format!(
-                    "the leader asks to truncate to offset {}, everything below {} is committed",
+                    "the leader requests truncation to offset {}, but all records below {} are committed",
                     end.offset, self.committed
                 );
-                turn.outputs.push(Output::Fail(reason));
+                context.outputs.push(Output::Fail(reason));
             }
             FetchContent::Diverging(end) => {
-                following.is_appending = true;
-                turn.outputs.push(Output::Truncate(end));
+                follower.is_appending = true;
+                context.outputs.push(Output::Truncate(end));
             }
             FetchContent::Snapshot(id) if id.offset >= self.committed && id.epoch.0 >= 0 => {
-                following.snapshot = Some((id, 0));
+                follower.snapshot = Some((id, 0));
             }
             FetchContent::Snapshot(_) | FetchContent::ReadFrom(_) => {
-                self.peers.back_off(from, turn.now, self.settings.retry_backoff_ms);
+                self.peers.back_off(from, context.now, self.settings.retry_backoff_ms);
             }
         }
     }
 
-    /// The log ends where the shell said: what the leader said is committed counts as far as it is here.
-    pub(super) fn appended(&mut self, turn: &mut Turn<'_>) {
-        if let Role::Follower(following) = &mut self.role {
-            following.is_appending = false;
+    /// Handles a completed append. Commits up to the leader's high watermark, capped at the local log end.
+    pub(super) fn appended(&mut self, context: &mut Turn<'_>) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.is_appending = false;
         }
-        self.take_commit(turn);
+        self.take_commit(context);
     }
 
-    fn take_commit(&mut self, turn: &mut Turn<'_>) {
+    fn take_commit(&mut self, context: &mut Turn<'_>) {
         let Role::Follower(Following { leader_committed: Some(offset), .. }) = &self.role else { return };
         let offset = (*offset).min(self.log_end.offset);
-        self.commit(turn, offset);
+        self.commit(context, offset);
     }
 
     pub(super) fn truncated(&mut self) {
-        if let Role::Follower(following) = &mut self.role {
-            following.is_appending = false;
+        if let Role::Follower(follower) = &mut self.role {
+            follower.is_appending = false;
         }
     }
 
     pub(super) fn on_snapshot_piece(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         (id, position): (LogEnd, u64),
-        answer: &Answer,
-        piece: Option<SnapshotChunk>,
+        response: &Answer,
+        chunk: Option<SnapshotChunk>,
     ) {
-        self.learn(turn, answer.epoch, answer.leader, &answer.endpoints);
+        self.learn(context, response.epoch, response.leader, &response.endpoints);
         let leader = self.leader_address();
-        let Role::Follower(following) = &mut self.role else { return };
-        if following.snapshot != Some((id, position)) {
+        let Role::Follower(follower) = &mut self.role else { return };
+        if follower.snapshot != Some((id, position)) {
             return;
         }
-        let piece = piece.filter(|piece| {
-            let is_next = piece.id == id && piece.position == position;
-            is_next && answer.error == ErrorCode::None && (!piece.bytes.is_empty() || piece.is_last())
+        let chunk = chunk.filter(|chunk| {
+            let is_next = chunk.id == id && chunk.position == position;
+            is_next && response.error == ErrorCode::None && (!chunk.bytes.is_empty() || chunk.is_last())
         });
-        let Some(piece) = piece else {
-            // It is gone at the leader, or another: the next Fetch tells which one to take.
-            following.snapshot = None;
+        let Some(chunk) = chunk else {
+            // The leader no longer has this snapshot or sent a different one. The next Fetch returns the snapshot to use.
+            follower.snapshot = None;
             if let Some(leader) = leader {
-                self.peers.back_off(&leader, turn.now, self.settings.retry_backoff_ms);
+                self.peers.back_off(&leader, context.now, self.settings.retry_backoff_ms);
             }
             return;
         };
-        following.heard(turn.now, self.settings.fetch_timeout_ms);
-        following.snapshot = Some((id, position + piece.bytes.len() as u64));
-        if piece.is_last() {
-            following.snapshot = None;
-            following.is_appending = true;
-            following.leader_committed = Some(id.offset);
+        follower.heard(context.now, self.settings.fetch_timeout_ms);
+        follower.snapshot = Some((id, position + chunk.bytes.len() as u64));
+        if chunk.is_last() {
+            follower.snapshot = None;
+            follower.is_appending = true;
+            follower.leader_committed = Some(id.offset);
         }
-        turn.outputs.push(Output::StoreSnapshot(piece));
+        context.outputs.push(Output::StoreSnapshot(chunk));
     }
 
-    /// A Fetch that has no answer.
-    pub(super) fn on_fetch_lost(&mut self, turn: &Turn<'_>, to: &Address, lost: Lost) {
-        if lost == Lost::Closed && self.leader_address().as_ref() == Some(to) {
-            self.leader_is_gone(turn.now);
+    /// Handles a Fetch that got no response.
+    pub(super) fn on_fetch_lost(&mut self, context: &Turn<'_>, to: &Address, failure: Lost) {
+        if failure == Lost::Closed && self.leader_address().as_ref() == Some(to) {
+            self.leader_is_gone(context.now);
         }
     }
 
-    /// The connection to the leader broke, or it says that it leads no more: voters stand one after the other.
+    /// Schedules an election after the connection to the leader broke or the leader reported that it no longer leads. Voters
+    /// start at staggered times.
     fn leader_is_gone(&mut self, now: Timestamp) {
         let rank = self.rank();
-        let Role::Follower(following) = &mut self.role else { return };
-        let turn_comes = now.plus_ms(STAGGER_MS * rank);
-        following.stand_at.get_or_insert(turn_comes.max(following.rests_until.unwrap_or(turn_comes)));
+        let Role::Follower(follower) = &mut self.role else { return };
+        let staggered_at = now.plus_ms(STAGGER_MS * rank);
+        follower.stand_at.get_or_insert(staggered_at.max(follower.rests_until.unwrap_or(staggered_at)));
     }
 
-    /// A broken connection to the leader is no reason to stand before `until`.
+    /// Prevents a broken connection to the leader from starting an election before `until`.
     pub(super) fn rest_until(&mut self, until: Timestamp) {
-        if let Role::Follower(following) = &mut self.role {
-            following.rests_until = Some(until);
+        if let Role::Follower(follower) = &mut self.role {
+            follower.rests_until = Some(until);
         }
     }
 
-    /// How many voters stand before this one.
+    /// Returns the number of voters that start an election before this one.
     fn rank(&self) -> i64 {
         let (local, leader) = (self.settings.local.id, self.election.leader);
         let before = |key: &ReplicaKey| key.id < local && Some(key.id) != leader;
         i64::try_from(self.voters.current().keys().filter(before).count()).unwrap_or(i64::MAX)
     }
 
-    /// The leader ended its epoch: the voter that is furthest stands at once, the others later and later.
-    pub(super) fn leader_ends(&mut self, turn: &Turn<'_>, leader: NodeId, successors: &[ReplicaKey]) {
+    /// Handles EndQuorumEpoch. The most up-to-date voter starts an election immediately, and the others after increasing delays.
+    pub(super) fn leader_ends(&mut self, context: &Turn<'_>, leader: NodeId, successors: &[ReplicaKey]) {
         let is_leader = self.election.leader == Some(leader);
-        let place = successors.iter().position(|key| key.matches(&self.settings.local));
-        let pause_ms = match place {
+        let position = successors.iter().position(|key| key.matches(&self.settings.local));
+        let pause_ms = match position {
             Some(0) => 0,
-            Some(place) => {
+            Some(position) => {
                 let base_ms = self.settings.election_backoff_max_ms >> (successors.len() - 1).min(62);
-                (base_ms << (place - 1).min(62)).clamp(0, self.settings.election_backoff_max_ms)
+                (base_ms << (position - 1).min(62)).clamp(0, self.settings.election_backoff_max_ms)
             }
             None => self.settings.election_backoff_max_ms,
         };
-        let Role::Follower(following) = &mut self.role else { return };
+        let Role::Follower(follower) = &mut self.role else { return };
         if is_leader {
-            following.stand_at = Some(turn.now.plus_ms(pause_ms));
-            // Whoever stands in time is granted a pre-vote: this leader is not coming back.
-            following.has_fetched = false;
+            follower.stand_at = Some(context.now.plus_ms(pause_ms));
+            // Grant pre-votes to other voters from now on, because this leader has resigned.
+            follower.has_fetched = false;
         }
     }
 }

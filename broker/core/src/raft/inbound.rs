@@ -1,4 +1,4 @@
-//! Requests of other replicas, and the answers to this one's.
+//! Handles requests from other replicas, and the responses to this replica's requests.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
 
@@ -9,36 +9,36 @@ use super::{
 use crate::machine::Ticket;
 
 impl Raft {
-    pub(super) fn on_request(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: PeerRequest) {
-        let answer = match request {
-            PeerRequest::Vote(request) => self.vote(turn, &request),
+    pub(super) fn on_request(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: PeerRequest) {
+        let response = match request {
+            PeerRequest::Vote(request) => self.vote(context, &request),
             PeerRequest::BeginEpoch { leader, epoch, voter, endpoints } => {
-                PeerAnswer::Plain(self.begin_epoch(turn, (leader, epoch), voter, &endpoints))
+                PeerAnswer::Plain(self.begin_epoch(context, (leader, epoch), voter, &endpoints))
             }
             PeerRequest::EndEpoch { leader, epoch, successors, endpoints } => {
-                let answer = match self.check_voter_request(leader, epoch) {
+                let response = match self.check_voter_request(leader, epoch) {
                     Ok(()) => {
-                        self.learn(turn, epoch, Some(leader), &endpoints);
-                        self.leader_ends(turn, leader, &successors);
+                        self.learn(context, epoch, Some(leader), &endpoints);
+                        self.leader_ends(context, leader, &successors);
                         self.answer(ErrorCode::None)
                     }
                     Err(error) => self.answer(error),
                 };
-                PeerAnswer::Plain(answer)
+                PeerAnswer::Plain(response)
             }
-            PeerRequest::Fetch(request) => return self.on_fetch(turn, ticket, request),
+            PeerRequest::Fetch(request) => return self.on_fetch(context, call_id, request),
             PeerRequest::FetchSnapshot { replica, epoch, id, position } => {
-                self.on_fetch_snapshot(turn, (replica, epoch), id, position)
+                self.on_fetch_snapshot(context, (replica, epoch), id, position)
             }
             PeerRequest::ApiVersions => PeerAnswer::KraftVersions(Some(self.settings.kraft_versions.clone())),
             PeerRequest::AddVoter { .. } | PeerRequest::RemoveVoter(_) | PeerRequest::UpdateVoter { .. } => {
-                return self.on_membership(turn, ticket, request);
+                return self.on_membership(context, call_id, request);
             }
         };
-        turn.outputs.push(Output::Answer { ticket, answer });
+        context.outputs.push(Output::Answer { ticket: call_id, answer: response });
     }
 
-    fn vote(&mut self, turn: &mut Turn<'_>, request: &VoteRequest) -> PeerAnswer {
+    fn vote(&mut self, context: &mut Turn<'_>, request: &VoteRequest) -> PeerAnswer {
         let (log_end, epoch) = (request.log_end, request.epoch);
         let is_illegal = if request.pre_vote { log_end.epoch > epoch } else { log_end.epoch >= epoch };
         if log_end.offset.0 < 0 || log_end.epoch.0 < 0 || is_illegal {
@@ -49,18 +49,18 @@ impl Raft {
             return PeerAnswer::Vote(self.answer(error), false);
         }
         if epoch > self.election.epoch {
-            self.become_unattached(turn, epoch, None);
+            self.become_unattached(context, epoch, None);
         }
         if !self.is_meant(request.voter) {
             return PeerAnswer::Vote(self.answer(ErrorCode::InvalidVoterKey), false);
         }
-        let granted = self.may_grant(turn.now, request);
+        let granted = self.may_grant(context.now, request);
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.election.voted = Some(request.candidate);
             self.votes(request);
-            self.persist(turn);
-            // The candidate has as good a chance as this node: it gets its time.
-            let later = self.election_deadline(turn.now);
+            self.persist(context);
+            // Restart the election timer, so that the candidate has time to win before this node competes.
+            let later = self.election_deadline(context.now);
             match &mut self.role {
                 Role::Unattached { deadline } => *deadline = deadline.map(|_| later),
                 Role::Prospective { deadline, .. } => *deadline = later,
@@ -74,7 +74,7 @@ impl Raft {
         let is_up_to_date = request.log_end.is_up_to_date_with(self.log_end);
         match &self.role {
             Role::Leader(_) => false,
-            Role::Follower(following) => request.pre_vote && !following.hears(now) && is_up_to_date,
+            Role::Follower(follower) => request.pre_vote && !follower.hears(now) && is_up_to_date,
             _ if request.pre_vote => is_up_to_date,
             Role::Candidate { .. } | Role::Resigned { .. } => false,
             Role::Unattached { .. } | Role::Prospective { .. } => match self.election.voted {
@@ -86,7 +86,7 @@ impl Raft {
 
     fn begin_epoch(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         (leader, epoch): (NodeId, LeaderEpoch),
         voter: Option<ReplicaKey>,
         endpoints: &[super::Endpoint],
@@ -94,7 +94,7 @@ impl Raft {
         if let Err(error) = self.check_voter_request(leader, epoch) {
             return self.answer(error);
         }
-        self.learn(turn, epoch, Some(leader), endpoints);
+        self.learn(context, epoch, Some(leader), endpoints);
         self.answer(if self.is_meant(voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey })
     }
 
@@ -102,8 +102,8 @@ impl Raft {
         if epoch < self.election.epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
-        let is_absurd = epoch == EPOCH_NEVER || epoch.0 - self.election.epoch.0 > EPOCHS_AHEAD_MAX;
-        let is_illegal = from.0 < 0 || from == self.settings.local.id || is_absurd;
+        let is_out_of_range = epoch == EPOCH_NEVER || epoch.0 - self.election.epoch.0 > EPOCHS_AHEAD_MAX;
+        let is_illegal = from.0 < 0 || from == self.settings.local.id || is_out_of_range;
         if is_illegal { Err(ErrorCode::InvalidRequest) } else { Ok(()) }
     }
 
@@ -119,67 +119,67 @@ impl Raft {
         }
     }
 
-    /// Whether a request that names its receiver names this replica.
+    /// Returns true if the request is addressed to this replica or does not name a receiver.
     fn is_meant(&self, key: Option<ReplicaKey>) -> bool {
         key.is_none_or(|key| key.matches(&self.settings.local))
     }
 
-    pub(super) fn on_answer(&mut self, turn: &mut Turn<'_>, id: RequestId, answer: Result<PeerAnswer, Lost>) {
-        // What a former role asked for is of no use to this one; what its answer says of the leader comes again.
+    pub(super) fn on_answer(&mut self, context: &mut Turn<'_>, id: RequestId, response: Result<PeerAnswer, Lost>) {
+        // Ignore the response to a request from a previous role. Any leader information in it will arrive again.
         let Some(sent) = self.peers.answered(id) else { return };
-        match answer {
-            Ok(answer) => {
+        match response {
+            Ok(response) => {
                 self.peers.heard(&sent.to);
-                self.on_answered(turn, &sent, answer);
+                self.on_answered(context, &sent, response);
             }
-            Err(lost) => {
-                self.peers.lost(&sent.to, turn.now, self.settings.retry_backoff_ms);
+            Err(failure) => {
+                self.peers.lost(&sent.to, context.now, self.settings.retry_backoff_ms);
                 match &sent.request {
-                    PeerRequest::Vote(asked) => self.on_vote_lost(turn, asked, lost),
+                    PeerRequest::Vote(request) => self.on_vote_lost(context, request, failure),
                     PeerRequest::Fetch(_) | PeerRequest::FetchSnapshot { .. } => {
-                        self.on_fetch_lost(turn, &sent.to, lost);
+                        self.on_fetch_lost(context, &sent.to, failure);
                     }
-                    PeerRequest::ApiVersions => self.on_kraft_versions(turn, &sent.to, None),
+                    PeerRequest::ApiVersions => self.on_kraft_versions(context, &sent.to, None),
                     _ => {}
                 }
             }
         }
     }
 
-    fn on_answered(&mut self, turn: &mut Turn<'_>, sent: &super::peers::Sent, answer: PeerAnswer) {
-        match (&sent.request, answer) {
-            (PeerRequest::Vote(asked), PeerAnswer::Vote(answer, granted)) => {
-                let asked = asked.clone();
-                if answer.error == ErrorCode::None || answer.epoch > self.election.epoch {
-                    self.on_vote(turn, &asked, &answer, granted);
+    fn on_answered(&mut self, context: &mut Turn<'_>, sent: &super::peers::Sent, response: PeerAnswer) {
+        match (&sent.request, response) {
+            (PeerRequest::Vote(request), PeerAnswer::Vote(response, granted)) => {
+                let request = request.clone();
+                if response.error == ErrorCode::None || response.epoch > self.election.epoch {
+                    self.on_vote(context, &request, &response, granted);
                 } else {
-                    self.back_off_after_error(turn, sent);
+                    self.back_off_after_error(context, sent);
                 }
             }
-            (PeerRequest::Fetch(_), PeerAnswer::Fetch { answer, high_watermark, content }) => {
-                self.on_fetched(turn, &sent.to, &answer, (high_watermark, content));
+            (PeerRequest::Fetch(_), PeerAnswer::Fetch { answer: response, high_watermark, content }) => {
+                self.on_fetched(context, &sent.to, &response, (high_watermark, content));
             }
-            (PeerRequest::FetchSnapshot { id, position, .. }, PeerAnswer::Snapshot(answer, chunk)) => {
-                self.on_snapshot_piece(turn, (*id, *position), &answer, chunk);
+            (PeerRequest::FetchSnapshot { id, position, .. }, PeerAnswer::Snapshot(response, chunk)) => {
+                self.on_snapshot_piece(context, (*id, *position), &response, chunk);
             }
             (PeerRequest::ApiVersions, PeerAnswer::KraftVersions(versions)) => {
-                self.on_kraft_versions(turn, &sent.to, Some(versions));
+                self.on_kraft_versions(context, &sent.to, Some(versions));
             }
-            (_, PeerAnswer::Plain(answer)) => {
-                let is_error = answer.error != ErrorCode::None;
-                self.learn(turn, answer.epoch, answer.leader, &answer.endpoints);
+            (_, PeerAnswer::Plain(response)) => {
+                let is_error = response.error != ErrorCode::None;
+                self.learn(context, response.epoch, response.leader, &response.endpoints);
                 if is_error {
-                    self.back_off_after_error(turn, sent);
+                    self.back_off_after_error(context, sent);
                 } else {
                     self.acknowledged(sent);
                 }
             }
             (_, PeerAnswer::Membership { .. }) => {}
-            _ => self.back_off_after_error(turn, sent),
+            _ => self.back_off_after_error(context, sent),
         }
     }
 
-    fn back_off_after_error(&mut self, turn: &Turn<'_>, sent: &super::peers::Sent) {
-        self.peers.back_off(&sent.to, turn.now, self.settings.retry_backoff_ms);
+    fn back_off_after_error(&mut self, context: &Turn<'_>, sent: &super::peers::Sent) {
+        self.peers.back_off(&sent.to, context.now, self.settings.retry_backoff_ms);
     }
 }

@@ -1,4 +1,4 @@
-//! Leading: who has what, what is committed, whom to tell, and when to give up.
+//! The leader role: tracking replica progress, advancing the high watermark, serving fetches, and resigning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,25 +12,25 @@ use super::{
 };
 use crate::machine::Ticket;
 
-/// Observers that are remembered; the one silent longest goes for a new one.
+/// The maximum number of tracked observers. A new one replaces the one that fetched least recently.
 const OBSERVERS_MAX: usize = 1000;
-/// How long a silent observer is remembered.
+/// How long an observer is tracked after its last fetch.
 const OBSERVER_SESSION_MS: i64 = 5 * 60 * 1000;
-/// Fetches that wait for records; further ones are answered at once.
+/// The maximum number of fetches that wait for records. Further fetches get an immediate response.
 const PARKED_MAX: usize = 2000;
 
-/// How far a replica is, as its leader knows.
+/// A replica's replication progress, as tracked by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// The replica.
     pub key: ReplicaKey,
-    /// The end of its log; -1 while it is not known.
+    /// The replica's log end offset, or -1 if it is unknown.
     pub end: Offset,
-    /// When it fetched last; -1 for never.
+    /// The time of the last fetch, or -1 if there was none.
     pub last_fetch: Timestamp,
-    /// When it had everything last; -1 for never.
+    /// The last time that the replica was caught up, or -1 if it never was.
     pub last_caught_up: Timestamp,
-    /// The end of the leader's log when it fetched last.
+    /// The leader's log end offset at the last fetch.
     leader_end: Offset,
 }
 
@@ -50,18 +50,18 @@ impl Progress {
     }
 }
 
-/// What DescribeQuorum tells.
+/// The quorum state that DescribeQuorum reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumView {
-    /// The leader, this node.
+    /// The leader, which is this node.
     pub leader: NodeId,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// -1 while it is not known.
+    /// The high watermark, or -1 if it is not known yet.
     pub high_watermark: Offset,
-    /// Those who vote.
+    /// The progress of the voters.
     pub voters: Vec<Progress>,
-    /// Those who only fetch.
+    /// The progress of the observers.
     pub observers: Vec<Progress>,
 }
 
@@ -74,26 +74,27 @@ struct Parked {
     deadline: Timestamp,
 }
 
-/// What a leader knows.
+/// The state of the leader role.
 #[derive(Debug, Clone)]
 pub(super) struct Leadership {
     pub(super) epoch_start: Offset,
     pub(super) high_watermark: Option<Offset>,
     replicas: BTreeMap<ReplicaKey, Progress>,
     acknowledged: BTreeSet<NodeId>,
-    /// Voters that fetched since the count began anew.
+    /// The voters that have fetched in the current check-quorum period.
     heard: BTreeSet<NodeId>,
     heard_deadline: Timestamp,
     begin_again_at: Timestamp,
     parked: Vec<Parked>,
     pub(super) change: Option<Change>,
-    /// Static voters as they have introduced themselves: what the log will name once it does.
+    /// The static voters with the details that they sent in UpdateRaftVoter. This set is written to the log when `kraft.version`
+    /// is upgraded.
     pub(super) introduced: VoterSet,
 }
 
 impl Leadership {
-    /// How far a voter is. A static one names no directory: where its disk was replaced, both have fetched, and the one that
-    /// did last is there.
+    /// Returns the progress of a voter. A static voter's key has no directory id, so it matches two replicas after a disk
+    /// replacement. The one that fetched last is used.
     fn progress(&self, key: &ReplicaKey) -> Option<&Progress> {
         let named = self.replicas.get(key).filter(|_| !key.directory_id.is_nil());
         let matching = || self.replicas.values().filter(|progress| progress.key.matches(key));
@@ -110,7 +111,7 @@ impl Leadership {
 }
 
 impl Raft {
-    pub(super) fn become_leader(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn become_leader(&mut self, context: &mut Turn<'_>) {
         assert!(!self.is_leader(), "a leader must not win a second election in its epoch");
         let epoch = self.election.epoch;
         let granting = match &self.role {
@@ -120,8 +121,8 @@ impl Raft {
             _ => Vec::new(),
         };
         self.election = ElectionState { epoch, leader: Some(self.settings.local.id), voted: None };
-        self.persist(turn);
-        self.end_as_newcomer(turn);
+        self.persist(context);
+        self.end_as_newcomer(context);
         self.leader_endpoints = self.settings.endpoints.clone();
         self.failed_elections = 0;
         self.peers.reset();
@@ -131,34 +132,34 @@ impl Raft {
             replicas: BTreeMap::new(),
             acknowledged: BTreeSet::new(),
             heard: BTreeSet::new(),
-            heard_deadline: turn.now.plus_ms(self.silence_ms_max()),
-            begin_again_at: turn.now.plus_ms(self.settings.fetch_timeout_ms / 2),
+            heard_deadline: context.now.plus_ms(self.silence_ms_max()),
+            begin_again_at: context.now.plus_ms(self.settings.fetch_timeout_ms / 2),
             parked: Vec::new(),
             change: None,
             introduced: self.introduced_by_leader(),
         }));
-        turn.outputs.push(Output::Lead { epoch, voters: self.voters.current().keys().collect(), granting });
+        context.outputs.push(Output::Lead { epoch, voters: self.voters.current().keys().collect(), granting });
     }
 
-    /// A leader that no majority fetches from gives up after this: 1.5 fetch timeouts.
+    /// Returns the time after which a leader resigns if no majority has fetched: 1.5 fetch timeouts.
     fn silence_ms_max(&self) -> i64 {
         self.settings.fetch_timeout_ms.saturating_mul(3) / 2
     }
 
-    pub(super) fn poll_leader(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_leader(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
         let others = self.others();
         let Role::Leader(leadership) = &mut self.role else { return None };
-        if !others.is_empty() && leadership.heard_deadline <= turn.now {
-            self.resign(turn);
-            return Some(turn.now);
+        if !others.is_empty() && leadership.heard_deadline <= context.now {
+            self.resign(context);
+            return Some(context.now);
         }
-        if leadership.begin_again_at <= turn.now {
+        if leadership.begin_again_at <= context.now {
             let period_ms = self.settings.fetch_timeout_ms / 2;
-            leadership.begin_again_at = turn.now.plus_ms(period_ms.max(1));
+            leadership.begin_again_at = context.now.plus_ms(period_ms.max(1));
             let silent = |key: &ReplicaKey| {
                 let fetched =
                     leadership.progress(key).map_or(Timestamp::NONE, |progress| progress.last_fetch);
-                turn.now.ms_since(fetched) >= period_ms
+                context.now.ms_since(fetched) >= period_ms
             };
             let silent: Vec<_> =
                 others.iter().filter(|(key, _)| silent(key)).map(|(key, _)| key.id).collect();
@@ -175,17 +176,17 @@ impl Raft {
                 voter: Some(key),
                 endpoints: self.settings.endpoints.clone(),
             };
-            self.peers.send(turn, to, request);
+            self.peers.send(context, to, request);
         }
-        due.extend(self.poll_change(turn));
-        due.extend(self.poll_parked(turn));
+        due.extend(self.poll_change(context));
+        due.extend(self.poll_parked(context));
         if others.is_empty() && due.len() == 1 {
             return None;
         }
         due.into_iter().min()
     }
 
-    /// A peer took in what it was told: that this node leads, or leads no more, or where it is.
+    /// Handles a peer's acknowledgement of BeginQuorumEpoch, EndQuorumEpoch or UpdateRaftVoter.
     pub(super) fn acknowledged(&mut self, sent: &super::peers::Sent) {
         let id = self.others().into_iter().find(|(_, to)| *to == sent.to).map(|(key, _)| key.id);
         match (&mut self.role, &sent.request) {
@@ -198,26 +199,26 @@ impl Raft {
         }
     }
 
-    /// Leads no more, and tells the voters who should.
-    pub(super) fn resign(&mut self, turn: &mut Turn<'_>) {
+    /// Resigns and notifies the voters of the preferred successors.
+    pub(super) fn resign(&mut self, context: &mut Turn<'_>) {
         let Role::Leader(leadership) = &self.role else { return };
         let end = |key: &ReplicaKey| leadership.progress(key).map_or(Offset::NONE, |progress| progress.end);
         let mut successors: Vec<_> = self.others().into_iter().map(|(key, _)| key).collect();
         successors.sort_by_key(|key| (std::cmp::Reverse(end(key)), *key));
-        self.refuse_parked(turn);
-        let deadline = self.election_deadline(turn.now);
+        self.refuse_parked(context);
+        let deadline = self.election_deadline(context.now);
         self.peers.reset();
         self.role = Role::Resigned { unacknowledged: successors.clone(), successors, deadline };
-        turn.outputs.push(Output::Resigned);
+        context.outputs.push(Output::Resigned);
     }
 
-    pub(super) fn poll_resigned(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_resigned(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
         let Role::Resigned { unacknowledged, successors, deadline } = &self.role else { return None };
         let (unacknowledged, successors, deadline) = (unacknowledged.clone(), successors.clone(), *deadline);
-        if deadline <= turn.now && !self.is_stopping {
-            // In a higher epoch, so that nobody takes this node for the leader of the old one any more.
-            self.become_unattached(turn, LeaderEpoch(self.election.epoch.0 + 1), None);
-            return Some(turn.now);
+        if deadline <= context.now && !self.is_stopping {
+            // Move to a higher epoch, so that other nodes stop treating this node as the leader of the old one.
+            self.become_unattached(context, LeaderEpoch(self.election.epoch.0 + 1), None);
+            return Some(context.now);
         }
         for (key, to) in self.others() {
             if unacknowledged.contains(&key) {
@@ -227,14 +228,14 @@ impl Raft {
                     successors: successors.clone(),
                     endpoints: self.settings.endpoints.clone(),
                 };
-                self.peers.send(turn, to, request);
+                self.peers.send(context, to, request);
             }
         }
         (!self.is_stopping).then_some(deadline)
     }
 
-    /// After [`Input::Resign`](super::Input::Resign): whether nobody waits for this node: it did not lead, another does, or
-    /// none of the others is there.
+    /// Returns true if the process may exit after [`Input::Resign`](super::Input::Resign). That is the case if this node was not
+    /// the leader, if another node has taken over, or if no other voter is reachable.
     pub fn may_stop(&self) -> bool {
         match &self.role {
             Role::Leader(_) => false,
@@ -243,7 +244,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_fetch(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: FetchRequest) {
+    pub(super) fn on_fetch(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: FetchRequest) {
         let at = request.log_end;
         let is_illegal = request.wait_ms_max < 0
             || at.offset.0 < 0
@@ -257,58 +258,58 @@ impl Raft {
         };
         if let Err(error) = checked {
             self.shown(request.replica.id, at);
-            return self.answer_fetch(turn, ticket, error, empty());
+            return self.answer_fetch(context, call_id, error, empty());
         }
-        if let Some(elsewhere) = elsewhere(turn.log, at) {
-            return self.answer_fetch(turn, ticket, ErrorCode::None, elsewhere);
+        if let Some(redirect) = elsewhere(context.log, at) {
+            return self.answer_fetch(context, call_id, ErrorCode::None, redirect);
         }
-        self.heard_from(turn.now, request.replica);
-        self.reached(turn, request.replica, at.offset);
-        // The high watermark may have moved, and this node with it out of its role.
+        self.heard_from(context.now, request.replica);
+        self.reached(context, request.replica, at.offset);
+        // Advancing the high watermark may have committed this node's removal, which makes it resign.
         let Role::Leader(leadership) = &mut self.role else {
-            return self.answer_fetch(turn, ticket, ErrorCode::NotLeaderOrFollower, empty());
+            return self.answer_fetch(context, call_id, ErrorCode::NotLeaderOrFollower, empty());
         };
-        let is_news = at.offset < self.log_end.offset
+        let has_update = at.offset < self.log_end.offset
             || leadership.high_watermark.unwrap_or(Offset::NONE) > request.high_watermark;
         let former = leadership
             .parked
             .iter()
-            .position(|parked| parked.replica == request.replica && request.replica.id.0 >= 0);
+            .position(|pending| pending.replica == request.replica && request.replica.id.0 >= 0);
         let former = former.map(|at| leadership.parked.swap_remove(at));
-        let is_answered = is_news || request.wait_ms_max == 0 || leadership.parked.len() >= PARKED_MAX;
-        if !is_answered {
+        let responds_now = has_update || request.wait_ms_max == 0 || leadership.parked.len() >= PARKED_MAX;
+        if !responds_now {
             leadership.parked.push(Parked {
-                ticket,
+                ticket: call_id,
                 replica: request.replica,
                 offset: at.offset,
                 high_watermark: request.high_watermark,
-                deadline: turn.now.plus_ms(request.wait_ms_max),
+                deadline: context.now.plus_ms(request.wait_ms_max),
             });
         }
         if let Some(former) = former {
-            self.answer_fetch(turn, former.ticket, ErrorCode::None, FetchContent::ReadFrom(former.offset));
+            self.answer_fetch(context, former.ticket, ErrorCode::None, FetchContent::ReadFrom(former.offset));
         }
-        if is_answered {
-            self.answer_fetch(turn, ticket, ErrorCode::None, FetchContent::ReadFrom(at.offset));
+        if responds_now {
+            self.answer_fetch(context, call_id, ErrorCode::None, FetchContent::ReadFrom(at.offset));
         }
     }
 
-    fn answer_fetch(&self, turn: &mut Turn<'_>, ticket: Ticket, error: ErrorCode, content: FetchContent) {
+    fn answer_fetch(&self, context: &mut Turn<'_>, call_id: Ticket, error: ErrorCode, content: FetchContent) {
         let high_watermark = match &self.role {
             Role::Leader(leadership) if error == ErrorCode::None => leadership.high_watermark,
             _ => None,
         };
-        let answer = PeerAnswer::Fetch {
+        let response = PeerAnswer::Fetch {
             answer: self.answer(error),
             high_watermark: high_watermark.unwrap_or(Offset::NONE),
             content,
         };
-        turn.outputs.push(Output::Answer { ticket, answer });
+        context.outputs.push(Output::Answer { ticket: call_id, answer: response });
     }
 
     pub(super) fn on_fetch_snapshot(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         (replica, epoch): (ReplicaKey, LeaderEpoch),
         id: LogEnd,
         position: u64,
@@ -316,17 +317,17 @@ impl Raft {
         if let Err(error) = self.check_leader_request(epoch) {
             return PeerAnswer::Snapshot(self.answer(error), None);
         }
-        self.heard_from(turn.now, replica);
+        self.heard_from(context.now, replica);
         let chunk = SnapshotChunk { id, position, size: 0, bytes: bytes::Bytes::new() };
         PeerAnswer::Snapshot(self.answer(ErrorCode::None), Some(chunk))
     }
 
-    /// Counts a voter as alive; with a majority the count begins anew.
+    /// Records that a voter has fetched. Once a majority has fetched, a new check-quorum period starts.
     fn heard_from(&mut self, now: Timestamp, key: ReplicaKey) {
         let voters = self.voters.current();
         let needed = voters.majority() - usize::from(voters.contains(&self.settings.local));
         let is_voter = voters.contains(&key);
-        let silence_ms_max = self.silence_ms_max();
+        let timeout_ms = self.silence_ms_max();
         let Role::Leader(leadership) = &mut self.role else { return };
         if is_voter {
             leadership.heard.insert(key.id);
@@ -334,13 +335,13 @@ impl Raft {
         }
         if leadership.heard.len() >= needed {
             leadership.heard.clear();
-            leadership.heard_deadline = now.plus_ms(silence_ms_max);
+            leadership.heard_deadline = now.plus_ms(timeout_ms);
         }
     }
 
-    /// A replica has everything below `offset` on its disk.
-    fn reached(&mut self, turn: &mut Turn<'_>, key: ReplicaKey, offset: Offset) {
-        let (leader_end, now) = (self.log_end.offset, turn.now);
+    /// Records that a replica has flushed all records below `offset`.
+    fn reached(&mut self, context: &mut Turn<'_>, key: ReplicaKey, offset: Offset) {
+        let (leader_end, now) = (self.log_end.offset, context.now);
         let Role::Leader(leadership) = &mut self.role else { return };
         if key.id.0 < 0 {
             return;
@@ -348,10 +349,10 @@ impl Raft {
         let is_gone = |progress: &Progress| now.ms_since(progress.last_fetch) >= OBSERVER_SESSION_MS;
         leadership.replicas.retain(|_, progress| !is_gone(progress));
         leadership.progress_mut(key).fetched(now, offset, leader_end);
-        self.advance_high_watermark(turn);
+        self.advance_high_watermark(context);
     }
 
-    pub(super) fn advance_high_watermark(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn advance_high_watermark(&mut self, context: &mut Turn<'_>) {
         let (local, own_end) = (self.settings.local, self.log_end.offset);
         let voters = self.voters.current();
         let Role::Leader(leadership) = &mut self.role else { return };
@@ -362,68 +363,68 @@ impl Raft {
         };
         let mut ends: Vec<Offset> = voters.keys().map(end).collect();
         ends.sort_unstable_by(|one, other| other.cmp(one));
-        // The last of a majority when they are sorted from the furthest.
+        // With the offsets in descending order, this is the highest one that a majority has reached.
         let Some(common) = ends.get(voters.majority() - 1).copied() else { return };
-        let is_news = leadership.high_watermark.is_none_or(|known| common > known);
-        if common > leadership.epoch_start && is_news {
+        let has_update = leadership.high_watermark.is_none_or(|known| common > known);
+        if common > leadership.epoch_start && has_update {
             leadership.high_watermark = Some(common);
-            self.commit(turn, common);
-            self.change_committed(turn, common);
-            self.serve_parked(turn);
+            self.commit(context, common);
+            self.change_committed(context, common);
+            self.serve_parked(context);
         }
     }
 
-    /// Answers the Fetches for which there is news.
-    pub(super) fn serve_parked(&mut self, turn: &mut Turn<'_>) {
+    /// Responds to the pending fetches for which there are new records or a higher high watermark.
+    pub(super) fn serve_parked(&mut self, context: &mut Turn<'_>) {
         let end = self.log_end.offset;
-        self.answer_parked(turn, |parked, high_watermark| {
-            parked.offset < end || high_watermark > parked.high_watermark
+        self.answer_parked(context, |pending, high_watermark| {
+            pending.offset < end || high_watermark > pending.high_watermark
         });
     }
 
-    /// Answers the Fetches that have waited long enough, and says when the next has.
-    fn poll_parked(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
-        let now = turn.now;
-        self.answer_parked(turn, |parked, _| parked.deadline <= now);
+    /// Responds to the pending fetches whose wait has expired. Returns the next expiry.
+    fn poll_parked(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+        let now = context.now;
+        self.answer_parked(context, |pending, _| pending.deadline <= now);
         let Role::Leader(leadership) = &self.role else { return None };
-        leadership.parked.iter().map(|parked| parked.deadline).min()
+        leadership.parked.iter().map(|pending| pending.deadline).min()
     }
 
-    fn answer_parked(&mut self, turn: &mut Turn<'_>, is_due: impl Fn(&Parked, Offset) -> bool) {
+    fn answer_parked(&mut self, context: &mut Turn<'_>, is_due: impl Fn(&Parked, Offset) -> bool) {
         let Role::Leader(leadership) = &mut self.role else { return };
         let high_watermark = leadership.high_watermark.unwrap_or(Offset::NONE);
-        let parked = std::mem::take(&mut leadership.parked);
-        let (due, kept) = parked.into_iter().partition(|parked| is_due(parked, high_watermark));
-        leadership.parked = kept;
+        let pending = std::mem::take(&mut leadership.parked);
+        let (due, waiting) = pending.into_iter().partition(|pending| is_due(pending, high_watermark));
+        leadership.parked = waiting;
         let due: Vec<Parked> = due;
-        for parked in due {
-            let content = FetchContent::ReadFrom(parked.offset);
-            self.answer_fetch(turn, parked.ticket, ErrorCode::None, content);
+        for pending in due {
+            let content = FetchContent::ReadFrom(pending.offset);
+            self.answer_fetch(context, pending.ticket, ErrorCode::None, content);
         }
     }
 
-    /// Nobody is served any more by a leader that was.
-    pub(super) fn refuse_parked(&mut self, turn: &mut Turn<'_>) {
+    /// Fails all pending fetches and any pending voter change, because this node is losing its leadership.
+    pub(super) fn refuse_parked(&mut self, context: &mut Turn<'_>) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        let parked = std::mem::take(&mut leadership.parked);
+        let pending = std::mem::take(&mut leadership.parked);
         let change = leadership.change.take();
-        for parked in parked {
-            self.answer_fetch(turn, parked.ticket, ErrorCode::NotLeaderOrFollower, empty());
+        for pending in pending {
+            self.answer_fetch(context, pending.ticket, ErrorCode::NotLeaderOrFollower, empty());
         }
         if let Some(change) = change {
-            self.end_change(turn, change, ErrorCode::NotLeaderOrFollower, None);
+            self.end_change(context, change, ErrorCode::NotLeaderOrFollower, None);
         }
     }
 
-    /// Whether this node leads and somebody fetches from it.
+    /// Returns true if this node is the leader and any replica has fetched from it.
     pub fn has_followers(&self) -> bool {
         matches!(&self.role, Role::Leader(leadership) if !leadership.replicas.is_empty())
     }
 
-    /// What DescribeQuorum tells; `None` where this node does not lead.
+    /// Returns the state for DescribeQuorum, or `None` if this node is not the leader.
     pub fn view(&self, now: Timestamp) -> Option<QuorumView> {
         let Role::Leader(leadership) = &self.role else { return None };
-        let of = |key: ReplicaKey| match leadership.progress(&key) {
+        let progress_for = |key: ReplicaKey| match leadership.progress(&key) {
             _ if key.matches(&self.settings.local) => Progress {
                 end: self.log_end.offset,
                 last_fetch: now,
@@ -441,12 +442,12 @@ impl Raft {
             leader: self.settings.local.id,
             epoch: self.election.epoch,
             high_watermark: leadership.high_watermark.unwrap_or(Offset::NONE),
-            voters: voters.keys().map(of).collect(),
+            voters: voters.keys().map(progress_for).collect(),
             observers: observers.copied().collect(),
         })
     }
 
-    /// When a replica had everything last, and it still asks.
+    /// Returns true if the replica was caught up within the last fetch timeout.
     pub(super) fn is_caught_up(&self, now: Timestamp, key: &ReplicaKey) -> bool {
         let Role::Leader(leadership) = &self.role else { return false };
         leadership.progress(key).is_some_and(|progress| {
@@ -460,7 +461,8 @@ fn empty() -> FetchContent {
     FetchContent::Records(bytes::Bytes::new())
 }
 
-/// Where a replica that is not on the leader's log must go first; `None` for one that is.
+/// Validates a fetch position against the leader's log. Returns the snapshot to fetch or the diverging epoch, or `None` if the
+/// position is valid.
 fn elsewhere(log: &dyn LogView, at: LogEnd) -> Option<FetchContent> {
     let start = log.start_offset();
     if let Some(earliest) = log.earliest_snapshot() {

@@ -1,14 +1,14 @@
-//! Changes of the voters, one at a time (KIP-853).
+//! Voter set changes, which are applied one at a time (KIP-853).
 //!
-//! | request | checks | then |
+//! | request | checks | result |
 //! |---|---|---|
-//! | AddRaftVoter | not a voter yet; it answers ApiVersions with the level of `kraft.version`; it has the log | the voters and it |
-//! | RemoveRaftVoter | a voter, and not the only one | the voters without it; a leader that is removed resigns |
-//! | UpdateRaftVoter | a voter with the same directory | its new addresses and levels |
-//! | a higher `kraft.version` | static voters that have all introduced themselves by UpdateRaftVoter | the same, in the log |
+//! | AddRaftVoter | not a voter yet; supports the current `kraft.version` (ApiVersions); is caught up | the voter is added |
+//! | RemoveRaftVoter | a voter, and not the only one | the voter is removed; a removed leader resigns |
+//! | UpdateRaftVoter | a voter with the same directory | its endpoints and supported levels are updated |
+//! | a higher `kraft.version` | all static voters have sent UpdateRaftVoter | the same voters are written to the log |
 //!
-//! All need a committed epoch and a committed set of voters. The new set counts once it is appended; the caller hears when it is
-//! committed.
+//! Every change requires a committed record in the leader's epoch and a committed voter set. The new set takes effect when it is
+//! appended, and the caller gets its response when it is committed.
 
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
@@ -16,11 +16,11 @@ use super::voters::{Address, Voter, VoterSet};
 use super::{Output, PeerAnswer, PeerRequest, Raft, ReplicaKey, Role, Turn, voters};
 use crate::machine::Ticket;
 
-/// A change on its way.
+/// A voter change in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Change {
     ticket: Option<Ticket>,
-    /// UpdateRaftVoter answers in another form.
+    /// True for UpdateRaftVoter, which has a different response type.
     is_update: bool,
     stage: Stage,
     deadline: Timestamp,
@@ -28,56 +28,56 @@ pub(super) struct Change {
 
 #[derive(Debug, Clone)]
 enum Stage {
-    /// The new voter is asked what it knows.
+    /// Waiting for the new voter's ApiVersions response.
     Asking { voter: Voter, at: Address, ack_when_committed: bool },
-    /// The shell appends the new set.
+    /// The caller is appending the new voter set.
     Appending,
-    /// The record stands here.
+    /// The voters record is in the log at this offset.
     Appended(Offset),
 }
 
 type Refusal = (ErrorCode, Option<String>);
 
 impl Raft {
-    pub(super) fn on_membership(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: PeerRequest) {
+    pub(super) fn on_membership(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: PeerRequest) {
         let is_update = matches!(request, PeerRequest::UpdateVoter { .. });
         let begun = match request {
             PeerRequest::AddVoter { voter, ack_when_committed, timeout_ms } => {
-                self.add_voter(turn, voter, ack_when_committed).map(|stage| (stage, timeout_ms))
+                self.add_voter(context, voter, ack_when_committed).map(|state| (state, timeout_ms))
             }
             PeerRequest::RemoveVoter(key) => {
-                self.remove_voter(turn, key).map(|stage| (stage, self.settings.request_timeout_ms))
+                self.remove_voter(context, key).map(|state| (state, self.settings.request_timeout_ms))
             }
             PeerRequest::UpdateVoter { voter, epoch } => {
-                let stage = self.check_leader_request(epoch).map_err(|error| (error, None));
-                match stage.and_then(|()| self.update_voter(turn, voter)) {
-                    Ok(Some(stage)) => Ok((stage, self.settings.request_timeout_ms)),
-                    // With static voters the leader only listens.
+                let state = self.check_leader_request(epoch).map_err(|error| (error, None));
+                match state.and_then(|()| self.update_voter(context, voter)) {
+                    Ok(Some(state)) => Ok((state, self.settings.request_timeout_ms)),
+                    // No record is needed, for example with static voters, so respond with success immediately.
                     Ok(None) => Err((ErrorCode::None, None)),
-                    Err(refusal) => Err(refusal),
+                    Err(failure) => Err(failure),
                 }
             }
             _ => return,
         };
         match begun {
-            Ok((stage, timeout_ms)) => {
+            Ok((state, timeout_ms)) => {
                 let deadline =
-                    turn.now.plus_ms(timeout_ms.clamp(1, self.settings.fetch_timeout_ms.max(1) * 30));
+                    context.now.plus_ms(timeout_ms.clamp(1, self.settings.fetch_timeout_ms.max(1) * 30));
                 if let Role::Leader(leadership) = &mut self.role {
-                    leadership.change = Some(Change { ticket: Some(ticket), is_update, stage, deadline });
+                    leadership.change = Some(Change { ticket: Some(call_id), is_update, stage: state, deadline });
                 }
             }
             Err((error, message)) => {
-                let refused =
-                    Change { ticket: Some(ticket), is_update, stage: Stage::Appending, deadline: turn.now };
-                self.end_change(turn, refused, error, message);
+                let rejected =
+                    Change { ticket: Some(call_id), is_update, stage: Stage::Appending, deadline: context.now };
+                self.end_change(context, rejected, error, message);
             }
         }
     }
 
     fn add_voter(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         voter: Voter,
         ack_when_committed: bool,
     ) -> Result<Stage, Refusal> {
@@ -96,14 +96,14 @@ impl Raft {
                 format!("The node {id} is one of the voters already."),
             ));
         }
-        if !self.peers.send(turn, at.clone(), PeerRequest::ApiVersions) {
+        if !self.peers.send(context, at.clone(), PeerRequest::ApiVersions) {
             let message = format!("New voter {} is not ready to receive requests", voter.key.id);
             return Err(refused(ErrorCode::RequestTimedOut, message));
         }
         Ok(Stage::Asking { voter, at, ack_when_committed })
     }
 
-    fn remove_voter(&mut self, turn: &mut Turn<'_>, key: ReplicaKey) -> Result<Stage, Refusal> {
+    fn remove_voter(&mut self, context: &mut Turn<'_>, key: ReplicaKey) -> Result<Stage, Refusal> {
         self.check_change(key)?;
         let current = self.voters.current();
         if current.voters.iter().all(|voter| voter.key != key) {
@@ -115,11 +115,11 @@ impl Raft {
             let message = format!("Cannot remove voter {}: it is the only one.", key.id);
             return Err(refused(ErrorCode::InvalidRequest, message));
         }
-        turn.outputs.push(Output::AppendVoters(rest));
+        context.outputs.push(Output::AppendVoters(rest));
         Ok(Stage::Appending)
     }
 
-    fn update_voter(&mut self, turn: &mut Turn<'_>, voter: Voter) -> Result<Option<Stage>, Refusal> {
+    fn update_voter(&mut self, context: &mut Turn<'_>, voter: Voter) -> Result<Option<Stage>, Refusal> {
         let current = self.voters.current();
         let has_address = voters::address(&voter.endpoints, &self.settings.listener).is_some();
         let versions = &voter.kraft_versions;
@@ -135,11 +135,11 @@ impl Raft {
         if known == voter {
             return Ok(None);
         }
-        turn.outputs.push(Output::AppendVoters(self.voters.current().with(voter)));
+        context.outputs.push(Output::AppendVoters(self.voters.current().with(voter)));
         Ok(Some(Stage::Appending))
     }
 
-    /// What the leader of static voters knows of them at first: the configuration, and itself.
+    /// Returns the leader's initial view of the static voters: their configured addresses, and its own full details.
     pub(super) fn introduced_by_leader(&self) -> VoterSet {
         let unknown = |voter: &Voter| Voter { kraft_versions: 0..=0, ..voter.clone() };
         let current = self.voters.current();
@@ -147,7 +147,7 @@ impl Raft {
         voters.with(self.introduction())
     }
 
-    /// This replica, as a voter.
+    /// Returns this replica's voter entry.
     pub(super) fn introduction(&self) -> Voter {
         Voter {
             key: self.settings.local,
@@ -156,7 +156,7 @@ impl Raft {
         }
     }
 
-    /// A static voter tells its directory, its addresses and its levels.
+    /// Records the directory id, endpoints and supported levels that a static voter reported.
     fn introduce(&mut self, voter: Voter) -> Result<(), Refusal> {
         let Role::Leader(leadership) = &mut self.role else {
             return Err((ErrorCode::NotLeaderOrFollower, None));
@@ -168,15 +168,15 @@ impl Raft {
         Ok(())
     }
 
-    /// The highest level that `kraft.version` can be raised to, and the voters for the log to name then. `None` where this
-    /// replica does not lead, or the log names voters already.
+    /// Returns the highest level that `kraft.version` can be raised to, and the voter set to write then. Returns `None` if this
+    /// replica is not the leader or the log already has a voter set.
     pub fn next_kraft_version(&self) -> Option<(i16, &VoterSet)> {
         let Role::Leader(leadership) = &self.role else { return None };
         let is_static = self.voters.current().kraft_version == 0;
         is_static.then(|| (leadership.introduced.kraft_version_max(), &leadership.introduced))
     }
 
-    /// What every change needs.
+    /// Checks the preconditions of every voter change.
     fn check_change(&self, key: ReplicaKey) -> Result<(), Refusal> {
         let Role::Leader(leadership) = &self.role else {
             return Err((ErrorCode::NotLeaderOrFollower, None));
@@ -202,37 +202,37 @@ impl Raft {
         Ok(())
     }
 
-    /// The new voter said what it knows, or nothing.
+    /// Handles the new voter's ApiVersions response, or the failure of that request.
     pub(super) fn on_kraft_versions(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         from: &Address,
-        told: Option<Option<std::ops::RangeInclusive<i16>>>,
+        reported: Option<Option<std::ops::RangeInclusive<i16>>>,
     ) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        let is_asked =
+        let is_expected =
             matches!(&leadership.change, Some(Change { stage: Stage::Asking { at, .. }, .. }) if at == from);
-        let Some(mut change) = leadership.change.take_if(|_| is_asked) else { return };
+        let Some(mut change) = leadership.change.take_if(|_| is_expected) else { return };
         let Stage::Asking { voter, ack_when_committed, .. } = &change.stage else { return };
         let (voter, ack_when_committed) = (voter.clone(), *ack_when_committed);
         let level = self.voters.current().kraft_version;
         let key = voter.key;
-        let (error, message) = match told {
-            None => (ErrorCode::RequestTimedOut, format!("New voter {} did not answer", key.id)),
+        let (error, message) = match reported {
+            None => (ErrorCode::RequestTimedOut, format!("New voter {} did not respond", key.id)),
             Some(versions) => match versions.filter(|versions| versions.contains(&level)) {
                 None => {
                     let message = format!("New voter {} does not support kraft.version {level}", key.id);
                     (ErrorCode::InvalidRequest, message)
                 }
-                Some(_) if !self.is_caught_up(turn.now, &key) => {
+                Some(_) if !self.is_caught_up(context.now, &key) => {
                     (ErrorCode::RequestTimedOut, format!("New voter {} is lagging behind", key.id))
                 }
                 Some(kraft_versions) => {
                     let set = self.voters.current().with(Voter { kraft_versions, ..voter });
-                    turn.outputs.push(Output::AppendVoters(set));
+                    context.outputs.push(Output::AppendVoters(set));
                     change.stage = Stage::Appending;
                     if !ack_when_committed {
-                        self.tell(turn, &mut change, ErrorCode::None, None);
+                        self.tell(context, &mut change, ErrorCode::None, None);
                     }
                     if let Role::Leader(leadership) = &mut self.role {
                         leadership.change = Some(change);
@@ -241,39 +241,40 @@ impl Raft {
                 }
             },
         };
-        self.end_change(turn, change, error, Some(message));
+        self.end_change(context, change, error, Some(message));
     }
 
-    /// The log names voters from `offset` on.
-    pub(super) fn voters_changed(&mut self, turn: &mut Turn<'_>, offset: Offset) {
+    /// Handles a voters record that was appended at `offset`.
+    pub(super) fn voters_changed(&mut self, context: &mut Turn<'_>, offset: Offset) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        if let Some(Change { stage: stage @ Stage::Appending, .. }) = &mut leadership.change {
-            *stage = Stage::Appended(offset);
+        if let Some(Change { stage: state @ Stage::Appending, .. }) = &mut leadership.change {
+            *state = Stage::Appended(offset);
         }
-        self.advance_high_watermark(turn);
+        self.advance_high_watermark(context);
     }
 
-    pub(super) fn change_committed(&mut self, turn: &mut Turn<'_>, high_watermark: Offset) {
-        // Whoever asked for it may have waited for too long, or an earlier leader have been asked.
+    pub(super) fn change_committed(&mut self, context: &mut Turn<'_>, high_watermark: Offset) {
+        // Check the voter set instead of the pending change: the removal request may have timed out, or an earlier leader may
+        // have handled it.
         let is_removed = !self.voters.current().contains(&self.settings.local)
             && self.voters.uncommitted(high_watermark).is_none();
         let Role::Leader(leadership) = &mut self.role else { return };
         let is_done =
             |change: &mut Change| matches!(change.stage, Stage::Appended(offset) if offset < high_watermark);
         if let Some(change) = leadership.change.take_if(is_done) {
-            self.end_change(turn, change, ErrorCode::None, None);
+            self.end_change(context, change, ErrorCode::None, None);
         }
         if is_removed {
-            self.resign(turn);
+            self.resign(context);
         }
     }
 
-    /// Gives up on a change that takes too long, and says when that is.
-    pub(super) fn poll_change(&mut self, turn: &mut Turn<'_>) -> Option<Timestamp> {
+    /// Fails a voter change that has timed out. Otherwise returns its deadline.
+    pub(super) fn poll_change(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
         let Role::Leader(leadership) = &mut self.role else { return None };
-        let now = turn.now;
+        let now = context.now;
         if let Some(change) = leadership.change.take_if(|change| change.deadline <= now) {
-            self.end_change(turn, change, ErrorCode::RequestTimedOut, None);
+            self.end_change(context, change, ErrorCode::RequestTimedOut, None);
             return None;
         }
         leadership.change.as_ref().map(|change| change.deadline)
@@ -281,22 +282,22 @@ impl Raft {
 
     pub(super) fn end_change(
         &self,
-        turn: &mut Turn<'_>,
+        context: &mut Turn<'_>,
         mut change: Change,
         error: ErrorCode,
         message: Option<String>,
     ) {
-        self.tell(turn, &mut change, error, message);
+        self.tell(context, &mut change, error, message);
     }
 
-    fn tell(&self, turn: &mut Turn<'_>, change: &mut Change, error: ErrorCode, message: Option<String>) {
-        let Some(ticket) = change.ticket.take() else { return };
-        let answer = if change.is_update {
+    fn tell(&self, context: &mut Turn<'_>, change: &mut Change, error: ErrorCode, message: Option<String>) {
+        let Some(call_id) = change.ticket.take() else { return };
+        let response = if change.is_update {
             PeerAnswer::Plain(self.answer(error))
         } else {
             PeerAnswer::Membership { error, message }
         };
-        turn.outputs.push(Output::Answer { ticket, answer });
+        context.outputs.push(Output::Answer { ticket: call_id, answer: response });
     }
 }
 

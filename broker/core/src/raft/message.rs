@@ -1,4 +1,4 @@
-//! What replicas of the quorum say to each other: the requests and answers of KRaft without their bytes.
+//! The requests and responses that KRaft replicas exchange, independent of their wire encoding.
 
 use std::ops::RangeInclusive;
 
@@ -11,11 +11,11 @@ use super::{LogEnd, ReplicaKey};
 /// Vote, key 52.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// Who wants to lead.
+    /// The candidate.
     pub candidate: ReplicaKey,
-    /// In this epoch.
+    /// The candidate's epoch.
     pub epoch: LeaderEpoch,
-    /// Whom the candidate takes the receiver for; `None` before version 1.
+    /// The intended receiver. `None` before version 1.
     pub voter: Option<ReplicaKey>,
     /// The end of the candidate's log.
     pub log_end: LogEnd,
@@ -26,151 +26,151 @@ pub struct VoteRequest {
 /// Fetch, key 1, of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// Who fetches; an id below 0 is a reader that is no replica.
+    /// The fetching replica. A negative id is a reader that is not a replica.
     pub replica: ReplicaKey,
-    /// The epoch the replica is in.
+    /// The replica's current epoch.
     pub epoch: LeaderEpoch,
-    /// The end of its log.
+    /// The end of the replica's log.
     pub log_end: LogEnd,
-    /// The high watermark it knows (KIP-1166); the largest offset where it does not say, -1 where it knows none.
+    /// The replica's high watermark (KIP-1166). It is -1 if the replica has none, and `i64::MAX` if the request omits it.
     pub high_watermark: Offset,
-    /// The longest it waits for records.
+    /// The maximum time to wait for records.
     pub wait_ms_max: i64,
 }
 
 /// A request of one replica to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerRequest {
-    /// Asks for a vote.
+    /// Requests a vote or pre-vote.
     Vote(VoteRequest),
-    /// The sender leads, key 53.
+    /// BeginQuorumEpoch, key 53: the sender is the leader.
     BeginEpoch {
         /// The sender.
         leader: NodeId,
-        /// Its epoch.
+        /// The leader epoch.
         epoch: LeaderEpoch,
-        /// Whom it takes the receiver for.
+        /// The intended receiver.
         voter: Option<ReplicaKey>,
-        /// Where the sender is reached.
+        /// The sender's endpoints.
         endpoints: Vec<Endpoint>,
     },
-    /// The sender leads no more, key 54.
+    /// EndQuorumEpoch, key 54: the sender has resigned.
     EndEpoch {
         /// The sender.
         leader: NodeId,
-        /// Its epoch.
+        /// The leader epoch.
         epoch: LeaderEpoch,
-        /// Who should follow it, the furthest first.
+        /// The preferred successors, the most up-to-date first.
         successors: Vec<ReplicaKey>,
-        /// Where the sender is reached.
+        /// The sender's endpoints.
         endpoints: Vec<Endpoint>,
     },
-    /// Asks for records.
+    /// Requests records.
     Fetch(FetchRequest),
-    /// Asks for a piece of a snapshot, key 59.
+    /// FetchSnapshot, key 59: requests a chunk of a snapshot.
     FetchSnapshot {
-        /// Who fetches.
+        /// The fetching replica.
         replica: ReplicaKey,
-        /// The epoch it is in.
+        /// The replica's current epoch.
         epoch: LeaderEpoch,
-        /// Which snapshot.
+        /// The snapshot id.
         id: LogEnd,
-        /// From this byte on.
+        /// The byte position to read from.
         position: u64,
     },
-    /// Asks which levels of `kraft.version` the receiver knows, key 18.
+    /// ApiVersions, key 18: requests the levels of `kraft.version` that the receiver supports.
     ApiVersions,
-    /// Asks to become a voter, key 80.
+    /// AddRaftVoter, key 80.
     AddVoter {
-        /// Who and where.
+        /// The voter to add.
         voter: Voter,
-        /// Answer when it is committed, not when it is appended.
+        /// If true, respond when the change is committed instead of when it is appended.
         ack_when_committed: bool,
-        /// The longest the caller waits.
+        /// The caller's timeout.
         timeout_ms: i64,
     },
-    /// Asks that a voter be removed, key 81.
+    /// RemoveRaftVoter, key 81.
     RemoveVoter(ReplicaKey),
-    /// Tells where a voter is reached now, key 82.
+    /// UpdateRaftVoter, key 82: reports a voter's current endpoints.
     UpdateVoter {
-        /// Who and where.
+        /// The voter with its current details.
         voter: Voter,
-        /// The epoch it is in.
+        /// The voter's current epoch.
         epoch: LeaderEpoch,
     },
 }
 
-/// What every answer says.
+/// The error code and leader information that responses have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether it is an error.
+    /// The error code.
     pub error: ErrorCode,
-    /// Who leads, as far as the sender knows.
+    /// The leader, if the sender knows it.
     pub leader: Option<NodeId>,
-    /// The epoch the sender is in.
+    /// The sender's current epoch.
     pub epoch: LeaderEpoch,
-    /// Where the leader is reached; empty where it is not told.
+    /// The leader's endpoints. Empty if the response has none.
     pub endpoints: Vec<Endpoint>,
 }
 
-/// What a Fetch yields.
+/// The content of a Fetch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchContent {
-    /// What the asking replica receives: whole batches, maybe none.
+    /// Zero or more complete batches, as received by the fetching replica.
     Records(Bytes),
-    /// What a leader tells its shell: answer with what the log holds from here to its flushed end.
+    /// Used only on the leader: the caller must respond with the log from this offset to its flushed end.
     ReadFrom(Offset),
-    /// The log of the asking replica parts from the leader's: the leader's part ends here.
+    /// The replica's log diverges from the leader's. The value is the diverging epoch with its end offset on the leader.
     Diverging(LogEnd),
-    /// The leader's log begins later: a snapshot must be fetched.
+    /// The leader's log starts after the fetch position, so the replica must fetch this snapshot.
     Snapshot(LogEnd),
 }
 
-/// A piece of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotChunk {
-    /// What the snapshot covers.
+    /// The snapshot id, which is the end of the log that it covers.
     pub id: LogEnd,
-    /// The first byte of the piece.
+    /// The byte position of the chunk in the snapshot.
     pub position: u64,
-    /// Bytes of the whole snapshot.
+    /// The size of the whole snapshot in bytes.
     pub size: u64,
-    /// The piece; empty where a leader asks its shell to fill it in.
+    /// The chunk's data. It is empty in the leader's output, where the caller must fill it in.
     pub bytes: Bytes,
 }
 
 impl SnapshotChunk {
-    /// Whether nothing follows.
+    /// Returns true if this is the last chunk.
     pub fn is_last(&self) -> bool {
         self.position + self.bytes.len() as u64 >= self.size
     }
 }
 
-/// The answer of one replica to another.
+/// A response from one replica to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerAnswer {
-    /// To Vote.
+    /// The response to Vote.
     Vote(Answer, /** Whether it is granted. */ bool),
-    /// To BeginQuorumEpoch, EndQuorumEpoch and UpdateRaftVoter.
+    /// The response to BeginQuorumEpoch, EndQuorumEpoch and UpdateRaftVoter.
     Plain(Answer),
-    /// To Fetch.
+    /// The response to Fetch.
     Fetch {
-        /// Who leads.
+        /// The error code and the current leader.
         answer: Answer,
-        /// What is committed; -1 while the leader does not know.
+        /// The leader's high watermark, or -1 if it is not known yet.
         high_watermark: Offset,
-        /// What was asked for; no records with an error.
+        /// The fetched content. It has no records if there is an error.
         content: FetchContent,
     },
-    /// To FetchSnapshot; without a piece where there is an error.
+    /// The response to FetchSnapshot. It has no chunk if there is an error.
     Snapshot(Answer, Option<SnapshotChunk>),
-    /// To ApiVersions: the levels of `kraft.version`.
+    /// The response to ApiVersions: the supported levels of `kraft.version`.
     KraftVersions(Option<RangeInclusive<i16>>),
-    /// To AddRaftVoter and RemoveRaftVoter.
+    /// The response to AddRaftVoter and RemoveRaftVoter.
     Membership {
-        /// Whether it is an error.
+        /// The error code.
         error: ErrorCode,
-        /// More than the code says.
+        /// Details in addition to the code.
         message: Option<String>,
     },
 }

@@ -1,5 +1,5 @@
-//! Requests on their way: at most one to each address, a pause after one that failed, which doubles while nothing
-//! answers there.
+//! Tracks outgoing requests. At most one is in flight per address. A failed request starts a backoff, which doubles while the
+//! address does not respond.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use milena_protocol::Timestamp;
 use super::voters::Address;
 use super::{Output, PeerRequest, RequestId, Turn};
 
-/// Losses in a row from which on the pause grows no more: 32 times `controller.quorum.retry.backoff.ms`.
+/// The number of consecutive failures after which the backoff stops growing, at 32 times `controller.quorum.retry.backoff.ms`.
 const LOSSES_MAX: u32 = 5;
-/// Addresses that are remembered; then those go that are neither asked nor left alone. Anybody may name one to a leader that
-/// is asked for another voter.
+/// The maximum number of tracked addresses. At the limit, addresses without a request in flight or a backoff are removed. The
+/// limit is needed because an AddRaftVoter request can name any address.
 const PEERS_MAX: usize = 1000;
 
-/// What a request was about, to read its answer by.
+/// A request in flight, kept to interpret its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Sent {
     pub(super) to: Address,
@@ -25,11 +25,11 @@ pub(super) struct Sent {
 struct Peer {
     in_flight: Option<RequestId>,
     not_before: Option<Timestamp>,
-    /// Requests in a row that were lost.
+    /// The number of consecutive requests without a response.
     losses: u32,
 }
 
-/// The addresses that were spoken to in this role.
+/// The request state of the addresses contacted in the current role.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peers {
     next_id: u64,
@@ -38,18 +38,18 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// Forgets everybody: answers to what was sent before count no more.
+    /// Clears all state. Responses to earlier requests are ignored from now on.
     pub(super) fn reset(&mut self) {
         self.peers.clear();
         self.sent.clear();
     }
 
-    /// Whether `address` may be asked now.
+    /// Returns true if a request may be sent to `address` now.
     pub(super) fn is_ready(&self, address: &Address) -> bool {
         self.peers.get(address).is_none_or(|peer| peer.in_flight.is_none() && peer.not_before.is_none())
     }
 
-    /// Whether `address` is left alone after a failure.
+    /// Returns true if `address` is in backoff after a failure.
     pub(super) fn is_backing_off(&self, address: &Address) -> bool {
         self.peers.get(address).is_some_and(|peer| peer.not_before.is_some())
     }
@@ -58,8 +58,8 @@ impl Peers {
         !self.sent.is_empty()
     }
 
-    /// Sends, if `to` may be asked.
-    pub(super) fn send(&mut self, turn: &mut Turn<'_>, to: Address, request: PeerRequest) -> bool {
+    /// Sends the request if `to` is ready. Returns true if it was sent.
+    pub(super) fn send(&mut self, context: &mut Turn<'_>, to: Address, request: PeerRequest) -> bool {
         if !self.is_ready(&to) {
             return false;
         }
@@ -67,11 +67,11 @@ impl Peers {
         let id = RequestId(self.next_id);
         self.peer(&to).in_flight = Some(id);
         self.sent.insert(id, Sent { to: to.clone(), request: request.clone() });
-        turn.outputs.push(Output::Send { id, to, request });
+        context.outputs.push(Output::Send { id, to, request });
         true
     }
 
-    /// The answer to `id` is here. `None` for one that nobody waits for any more.
+    /// Completes request `id` and returns it. Returns `None` if it is no longer tracked.
     pub(super) fn answered(&mut self, id: RequestId) -> Option<Sent> {
         let sent = self.sent.remove(&id)?;
         if let Some(peer) = self.peers.get_mut(&sent.to) {
@@ -80,19 +80,19 @@ impl Peers {
         Some(sent)
     }
 
-    /// Something answers at `address`.
+    /// Resets the failure count of `address` after a response.
     pub(super) fn heard(&mut self, address: &Address) {
         if let Some(peer) = self.peers.get_mut(address) {
             peer.losses = 0;
         }
     }
 
-    /// Leaves `address` alone for a moment: what it answered is of no use.
+    /// Starts a fixed backoff for `address` after an unusable response.
     pub(super) fn back_off(&mut self, address: &Address, now: Timestamp, pause_ms: i64) {
         self.peer(address).not_before = Some(now.plus_ms(pause_ms));
     }
 
-    /// Leaves `address` alone, longer each time: nothing answered there.
+    /// Starts an exponential backoff for `address` after a request got no response.
     pub(super) fn lost(&mut self, address: &Address, now: Timestamp, pause_ms: i64) {
         let peer = self.peer(address);
         let pause_ms = pause_ms.max(1) << peer.losses.min(LOSSES_MAX);
@@ -107,14 +107,14 @@ impl Peers {
         self.peers.entry(address.clone()).or_default()
     }
 
-    /// Ends the pauses that are over.
+    /// Ends the backoffs that have expired.
     pub(super) fn expire(&mut self, now: Timestamp) {
         for peer in self.peers.values_mut() {
             peer.not_before = peer.not_before.filter(|until| *until > now);
         }
     }
 
-    /// When the next pause ends.
+    /// Returns the time at which the next backoff ends.
     pub(super) fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         self.peers.values().filter_map(|peer| peer.not_before).filter(|until| *until > now).min()
     }

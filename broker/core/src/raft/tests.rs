@@ -1,4 +1,4 @@
-//! Elections, commits and changes of voters: single steps, and whole quorums under faults from one seed.
+//! Tests of elections, commits and voter changes, both in single steps and with whole quorums under seeded faults.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -42,7 +42,7 @@ fn nobody_is_led_to_the_last_of_all_epochs() {
     assert!(ask(&mut node, &log, vote_of(2, 4 + EPOCHS_AHEAD_MAX, (5, 1), false)).1);
 }
 
-/// What a voter hears of those who follow node 5 in epoch 4.
+/// Returns the status that a follower of node 5 in epoch 4 responds with.
 fn of_a_follower(error: ErrorCode) -> Answer {
     let endpoints = cluster::voter(5).endpoints;
     Answer { error, leader: Some(NodeId(5)), epoch: LeaderEpoch(4), endpoints }
@@ -52,7 +52,7 @@ fn of_a_follower(error: ErrorCode) -> Answer {
 fn a_voter_that_alone_misses_the_leader_asks_for_pre_votes_less_and_less() {
     let log = MemoryLog::of_epochs(&[1]);
     let mut node = raft(&[1, 2, 3, 4, 5], at(4, Some(5), None), &log);
-    let (mut now, mut asked) = (Timestamp(0), 0);
+    let (mut now, mut pre_votes) = (Timestamp(0), 0);
     let mut outputs = VecDeque::from(node.step(now, &log, Input::Start));
     while now < Timestamp(10_000) {
         let input = match outputs.pop_front() {
@@ -60,14 +60,14 @@ fn a_voter_that_alone_misses_the_leader_asks_for_pre_votes_less_and_less() {
                 Input::Answered { id, answer: Err(Lost::Closed) }
             }
             Some(Output::Send { id, request: PeerRequest::Vote(_), .. }) => {
-                asked += 1;
-                let answer = PeerAnswer::Vote(of_a_follower(ErrorCode::None), false);
-                Input::Answered { id, answer: Ok(answer) }
+                pre_votes += 1;
+                let response = PeerAnswer::Vote(of_a_follower(ErrorCode::None), false);
+                Input::Answered { id, answer: Ok(response) }
             }
             Some(Output::Send { id, .. }) => {
-                let (answer, high_watermark) = (of_a_follower(ErrorCode::NotLeaderOrFollower), Offset::NONE);
+                let (response, high_watermark) = (of_a_follower(ErrorCode::NotLeaderOrFollower), Offset::NONE);
                 let content = FetchContent::Records(Bytes::new());
-                Input::Answered { id, answer: Ok(PeerAnswer::Fetch { answer, high_watermark, content }) }
+                Input::Answered { id, answer: Ok(PeerAnswer::Fetch { answer: response, high_watermark, content }) }
             }
             Some(_) => continue,
             None => {
@@ -78,7 +78,7 @@ fn a_voter_that_alone_misses_the_leader_asks_for_pre_votes_less_and_less() {
         now = now.plus_ms(1);
         outputs.extend(node.step(now, &log, input));
     }
-    assert!((15..=75).contains(&asked), "{asked} votes in ten seconds");
+    assert!((15..=75).contains(&pre_votes), "{pre_votes} votes in ten seconds");
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn a_static_voter_with_a_new_disk_counts_by_that_one() {
             Output::Send { id, request: PeerRequest::Vote(_), .. } => Some(*id),
             _ => None,
         });
-        let answer =
+        let response =
             Answer { error: ErrorCode::None, leader: None, epoch: node.epoch(), endpoints: Vec::new() };
-        let answer = Ok(PeerAnswer::Vote(answer, true));
-        outputs = node.step(Timestamp(0), &log, Input::Answered { id: id.unwrap(), answer });
+        let response = Ok(PeerAnswer::Vote(response, true));
+        outputs = node.step(Timestamp(0), &log, Input::Answered { id: id.unwrap(), answer: response });
     }
     for (disk, epochs) in [(1, &[1][..]), (2, &[1, 1])] {
         let log = MemoryLog::of_epochs(epochs);
@@ -132,14 +132,14 @@ fn a_leader_that_is_removed_while_nobody_waits_for_it_any_more_resigns() {
     assert!(cluster.run_until(10_000, |cluster| cluster.leader() == Some(other)));
 }
 
-/// Whether a vote is granted, and the outputs before the answer.
+/// Sends a vote request. Returns the error code, whether the vote was granted, and the other outputs.
 fn ask(raft: &mut Raft, log: &MemoryLog, request: PeerRequest) -> (ErrorCode, bool, Vec<Output>) {
     let mut outputs = raft.step(Timestamp(5), log, Input::Request { ticket: Ticket(1), request });
-    let place = outputs.iter().position(|output| matches!(output, Output::Answer { .. })).unwrap();
-    let Output::Answer { answer: PeerAnswer::Vote(answer, granted), .. } = outputs.remove(place) else {
+    let position = outputs.iter().position(|output| matches!(output, Output::Answer { .. })).unwrap();
+    let Output::Answer { answer: PeerAnswer::Vote(response, granted), .. } = outputs.remove(position) else {
         panic!()
     };
-    (answer.error, granted, outputs)
+    (response.error, granted, outputs)
 }
 
 #[test]
@@ -181,11 +181,11 @@ fn votes_go_to_one_candidate_an_epoch_whose_log_is_not_behind() {
     let (_, granted, outputs) = ask(&mut node, &log, vote_of(2, 5, (3, 3), false));
     assert_eq!((granted, outputs[0].clone()), (true, Output::Persist(at(5, None, Some(2)))));
     let (_, granted, _) = ask(&mut node, &log, vote_of(3, 5, (9, 3), false));
-    assert!(!granted, "its vote in this epoch is given");
+    assert!(!granted, "the node has already voted in this epoch");
     let (_, granted, _) = ask(&mut node, &log, vote_of(2, 5, (3, 3), false));
     assert!(granted, "the same candidate asks again");
     let (error, granted, _) = ask(&mut node, &log, vote_of(3, 5, (9, 6), true));
-    assert_eq!((error, granted), (ErrorCode::InvalidRequest, false), "a log from a later epoch than its own");
+    assert_eq!((error, granted), (ErrorCode::InvalidRequest, false), "the log's epoch is above the candidate's");
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_leader_that_stops_waits_for_nobody_who_is_gone() {
     let leader = cluster.leader().unwrap();
     (1..=3).filter(|id| *id != leader).for_each(|id| cluster.crash(id));
     cluster.step(leader, Input::Resign);
-    assert!(!cluster.nodes[&leader].raft.may_stop(), "the others were not asked yet");
+    assert!(!cluster.nodes[&leader].raft.may_stop(), "the others have not been contacted yet");
     assert!(cluster.run_until(100, |cluster| cluster.nodes[&leader].raft.may_stop()));
 }
 
@@ -266,8 +266,8 @@ fn a_voter_that_is_gone_is_dialled_less_and_less() {
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
     let before = cluster.counters.refused;
     cluster.run_for(64_000);
-    let dialled = cluster.counters.refused - before;
-    assert!((90..=120).contains(&dialled), "{dialled} times in 64 s, at most every 640 ms");
+    let attempts = cluster.counters.refused - before;
+    assert!((90..=120).contains(&attempts), "{attempts} times in 64 s, at most every 640 ms");
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn one_voter_becomes_three_and_one_again() {
     assert_eq!(cluster.nodes[&1].raft.role_name(), "observer", "a removed voter goes on fetching");
 }
 
-/// A quorum under random faults; panics where something that must hold does not.
+/// Runs a quorum under random faults. Panics if an invariant is violated.
 fn life(seed: u64, events: u32) -> Counters {
     let voters: &[i32] = if seed.is_multiple_of(3) { &[1, 2, 3, 4, 5] } else { &[1, 2, 3] };
     let mut cluster = Cluster::new(voters, &[6, 7], seed);
@@ -361,7 +361,7 @@ fn life(seed: u64, events: u32) -> Counters {
             }
         }
     }
-    // Left alone it finds together, and has everything that was committed.
+    // Without faults, the quorum must converge and keep all committed records.
     cluster.heal();
     cluster.lost_percent = 0;
     for id in ids {
@@ -371,7 +371,7 @@ fn life(seed: u64, events: u32) -> Counters {
     }
     let has_leader = cluster.run_until(30_000, |cluster| cluster.leader().is_some());
     assert!(has_leader, "seed {seed}: no leader\n{}", cluster.describe());
-    // The first leader may be one that must still give way, and its record with it.
+    // The first leader may still be replaced and lose its record, so retry the append.
     let commits = (1..=15).any(|try_number| {
         cluster.append(value + try_number);
         cluster.run_until(3_000, |cluster| cluster.committed_values().last() == Some(&(value + try_number)))
@@ -390,17 +390,17 @@ fn life(seed: u64, events: u32) -> Counters {
 fn nothing_committed_is_lost_whatever_happens() {
     let mut all = Counters::default();
     for seed in 0..60 {
-        let seen = life(seed, 150);
-        assert_eq!(seen, if seed < 3 { life(seed, 150) } else { seen.clone() }, "one seed, one course");
-        all.elections += seen.elections;
-        all.truncations += seen.truncations;
-        all.snapshots += seen.snapshots;
-        all.resignations += seen.resignations;
-        all.changes += seen.changes;
-        all.lost += seen.lost;
-        all.crashes += seen.crashes;
-        all.commits += seen.commits;
-        all.wiped += seen.wiped;
+        let counters = life(seed, 150);
+        assert_eq!(counters, if seed < 3 { life(seed, 150) } else { counters.clone() }, "the same seed gives the same run");
+        all.elections += counters.elections;
+        all.truncations += counters.truncations;
+        all.snapshots += counters.snapshots;
+        all.resignations += counters.resignations;
+        all.changes += counters.changes;
+        all.lost += counters.lost;
+        all.crashes += counters.crashes;
+        all.commits += counters.commits;
+        all.wiped += counters.wiped;
     }
     let reached = [
         (all.elections, all.truncations, all.snapshots, all.resignations),
@@ -410,7 +410,7 @@ fn nothing_committed_is_lost_whatever_happens() {
     assert!(reached.iter().all(|count| *count > 0), "{all:?}");
 }
 
-/// Elections without end: whoever leads dies, whoever votes restarts at once.
+/// Forces continuous elections by crashing every leader and restarting random voters.
 fn elections(seed: u64, vote_is_forgotten: bool) {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], &[], seed);
     cluster.vote_is_forgotten = vote_is_forgotten;

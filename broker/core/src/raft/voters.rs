@@ -1,4 +1,4 @@
-//! Who votes, and since which offset of the log: a set of voters counts from the moment it is appended (KIP-853).
+//! Voter sets and their history in the log. A voter set takes effect as soon as it is appended (KIP-853).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,85 +8,85 @@ use milena_protocol::{NodeId, Offset};
 
 use super::ReplicaKey;
 
-/// A host and a port to dial.
+/// A host and port to connect to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
-    /// A name or an address.
+    /// A host name or IP address.
     pub host: ByteString,
     /// The port.
     pub port: u16,
 }
 
-/// Where a listener is reached.
+/// A listener name with its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener's name.
     pub name: ByteString,
-    /// Where it listens.
+    /// The listener's address.
     pub address: Address,
 }
 
-/// The address of the listener called `listener`.
+/// Returns the address of the listener called `listener`.
 pub(super) fn address(endpoints: &[Endpoint], listener: &str) -> Option<Address> {
     endpoints.iter().find(|endpoint| endpoint.name == listener).map(|endpoint| endpoint.address.clone())
 }
 
-/// One who votes.
+/// A voter of the quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voter {
-    /// The replica; its directory is nil with static voters.
+    /// The replica. Its directory id is nil for a static voter.
     pub key: ReplicaKey,
-    /// Where its controller listeners are reached.
+    /// The addresses of the voter's controller listeners.
     pub endpoints: Vec<Endpoint>,
-    /// The levels of `kraft.version` it knows.
+    /// The supported levels of `kraft.version`.
     pub kraft_versions: RangeInclusive<i16>,
 }
 
-/// Everybody who votes.
+/// The voters of the quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VoterSet {
-    /// The level of `kraft.version`: 0 where the configuration names the voters, 1 where the log does.
+    /// The level of `kraft.version`: 0 if the voters come from the configuration, 1 if they come from the log.
     pub kraft_version: i16,
-    /// In the order of their ids.
+    /// The voters, sorted by id.
     pub voters: Vec<Voter>,
 }
 
 impl VoterSet {
-    /// Whether `key` votes.
+    /// Returns true if `key` is a voter.
     pub fn contains(&self, key: &ReplicaKey) -> bool {
         self.voters.iter().any(|voter| voter.key.matches(key))
     }
 
-    /// The voter of node `id`.
+    /// Returns the voter with node id `id`.
     pub fn by_id(&self, id: NodeId) -> Option<&Voter> {
         self.voters.iter().find(|voter| voter.key.id == id)
     }
 
-    /// Everybody's keys.
+    /// Iterates over the keys of all voters.
     pub fn keys(&self) -> impl Iterator<Item = ReplicaKey> {
         self.voters.iter().map(|voter| voter.key)
     }
 
-    /// The highest level of `kraft.version` that all of them know, by a directory of their own.
+    /// Returns the highest level of `kraft.version` that all voters support. A voter without a directory id counts as level 0.
     pub(super) fn kraft_version_max(&self) -> i16 {
         let level =
             |voter: &Voter| if voter.key.directory_id.is_nil() { 0 } else { *voter.kraft_versions.end() };
         self.voters.iter().map(level).min().unwrap_or(self.kraft_version)
     }
 
-    /// The fewest voters that are more than half of all.
+    /// Returns the size of a majority.
     pub fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
-    /// Everybody but the node `id`.
+    /// Returns this set without the node `id`.
     #[must_use]
     pub fn without(&self, id: NodeId) -> Self {
         let voters = self.voters.iter().filter(|voter| voter.key.id != id).cloned().collect();
         Self { voters, ..*self }
     }
 
-    /// Everybody, and `voter` in place of the one that has its id.
+    /// Returns this set with `voter` added. It replaces any voter with the same id.
     #[must_use]
     pub fn with(&self, voter: Voter) -> Self {
         let mut set = self.without(voter.key.id);
@@ -96,22 +96,22 @@ impl VoterSet {
     }
 }
 
-/// The sets of voters that the log names, the last one counting.
+/// The voter sets in the log. The latest one is in effect.
 #[derive(Debug, Clone)]
 pub struct VoterHistory {
-    /// From the configuration or the snapshot that the log begins with, or the last committed set.
+    /// The set from the configuration or the initial snapshot, or the last committed set.
     base: VoterSet,
-    /// By the offset of their records.
+    /// The later sets, by the offset of their records.
     recorded: BTreeMap<Offset, VoterSet>,
 }
 
 impl VoterHistory {
-    /// The set of the configuration, or of the snapshot that the log follows, and those that the log names.
+    /// Creates a history from the set in the configuration or snapshot, and the sets in the log after it.
     pub fn new(base: VoterSet, recorded: impl IntoIterator<Item = (Offset, VoterSet)>) -> Self {
         Self { base, recorded: recorded.into_iter().collect() }
     }
 
-    /// Whether `key` votes in the last committed set or in one after it.
+    /// Returns true if `key` is in the last committed set or in a later one.
     pub(super) fn any_contains(&self, key: &ReplicaKey) -> bool {
         self.base.contains(key) || self.recorded.values().any(|voters| voters.contains(key))
     }
@@ -120,12 +120,12 @@ impl VoterHistory {
         self.recorded.values().next_back().unwrap_or(&self.base)
     }
 
-    /// The voters of a log that ends at `offset`.
+    /// Returns the voters of a log that ends at `offset`.
     pub(super) fn at(&self, offset: Offset) -> &VoterSet {
         self.recorded.range(..offset).next_back().map_or(&self.base, |(_, voters)| voters)
     }
 
-    /// Where the newest set stands, if it is not committed yet.
+    /// Returns the offset of the latest set if it is not committed yet.
     pub(super) fn uncommitted(&self, committed: Offset) -> Option<Offset> {
         self.recorded.keys().next_back().copied().filter(|offset| *offset >= committed)
     }
@@ -138,10 +138,10 @@ impl VoterHistory {
         self.recorded.split_off(&end);
     }
 
-    /// Nothing below `committed` is ever truncated: of the sets there the last is enough.
+    /// Drops all sets below `committed` except the last. Committed records are never truncated, so the others are not needed.
     pub(super) fn forget_before(&mut self, committed: Offset) {
-        let kept = self.recorded.split_off(&committed);
-        if let Some((_, last)) = std::mem::replace(&mut self.recorded, kept).pop_last() {
+        let uncommitted = self.recorded.split_off(&committed);
+        if let Some((_, last)) = std::mem::replace(&mut self.recorded, uncommitted).pop_last() {
             self.base = last;
         }
     }

@@ -1,15 +1,16 @@
-//! A share partition at its leader: the state of every record from the start offset on.
+//! A share partition on its leader: the delivery state of every record from the start offset on.
 //!
 //! | from | to | when |
 //! |---|---|---|
-//! | available | acquired | a member fetches the record; its delivery count grows |
+//! | available | acquired | a member fetches the record; its delivery count increases |
 //! | available | archived | it is a marker, was aborted, or was removed by compaction |
 //! | acquired | acknowledged | the member accepts it |
 //! | acquired | archived | the member rejects it, or its last delivery fails |
-//! | acquired | available | the member releases it, its session ends, or its lock runs out |
+//! | acquired | available | the member releases it, its session ends, or its lock expires |
 //!
-//! The start moves over finished records. Acquiring is not stored, so a new leader may forget a delivery. Every other change is
-//! stored before its request is answered ([`SharePartition::take_changes`]); where that fails, the leader reads the state anew.
+//! The start offset advances past finished records. Acquisitions are not stored, so a new leader may not count a delivery. Every
+//! other change is stored before the response to its request is sent ([`SharePartition::take_changes`]). If storing fails, the
+//! leader reloads the state.
 //! Source: `SharePartition` of Apache Kafka 4.3.
 
 use std::ops::Range;
@@ -24,13 +25,14 @@ use super::record::{ACKNOWLEDGED, ARCHIVED, AVAILABLE, state_batch};
 use super::states::RANGES_MAX;
 use super::{ShareSettings, Stored};
 
-/// The types of an acknowledgement. A gap is an offset without a record.
+/// The acknowledgement types. A gap is an offset without a record.
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
-/// How far beyond the start even a single batch is handed out: each record may become a range of the stored state.
+/// The maximum distance from the start offset at which records are delivered, even within one batch. Each record may become a
+/// range in the stored state.
 const SPAN_MAX: i64 = RANGES_MAX as i64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,55 +63,55 @@ impl Delivery {
     }
 }
 
-/// A batch of the log.
+/// The offsets of a record batch in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchSpan {
-    /// Its offsets.
+    /// The batch's offset range.
     pub offsets: Range<i64>,
-    /// False for markers, and for aborted records where the group reads committed ones.
+    /// False for transaction markers, and for aborted records if the group uses `read_committed`.
     pub is_deliverable: bool,
 }
 
-/// What a member asks for.
+/// A member's request to acquire records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demand {
     /// The member.
     pub member: ByteString,
-    /// How many records.
+    /// The maximum number of records.
     pub records_max: i64,
-    /// Not one more (KIP-1206). Otherwise the last batch is handed out whole.
+    /// If true, `records_max` is a strict limit (KIP-1206). Otherwise the last batch is delivered completely.
     pub is_exact: bool,
-    /// The size from which acquired batches are listed apart.
+    /// The size at which the acquired records are split into separate entries in the response.
     pub batch_size: i64,
 }
 
-/// Numbers of records, for people.
+/// Record counts for monitoring.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Members hold them.
+    /// The records that members currently hold.
     pub held: i64,
-    /// They were delivered and wait for another delivery.
+    /// The records that were delivered and are waiting for redelivery.
     pub released: i64,
-    /// They were rejected or used up their deliveries, since the state was read.
+    /// The records that were rejected or reached the delivery limit since the state was loaded.
     pub given_up: i64,
 }
 
-/// See the file. Times are those of a clock that nobody sets.
+/// The delivery state of one share partition. All times come from a monotonic clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharePartition {
-    /// The values in effect; the owner keeps them current.
+    /// The effective settings. The caller keeps them up to date.
     pub settings: ShareSettings,
     start: i64,
     /// Offsets without an entry were never delivered.
     deliveries: Ranges<Delivery>,
-    /// State and delivery count of what is not stored yet.
+    /// The state and delivery count of the ranges whose changes are not stored yet.
     unstored: Ranges<(i8, i16)>,
     changes: u64,
     given_up: i64,
 }
 
 impl SharePartition {
-    /// As the share coordinator has it.
+    /// Creates a share partition from the state stored at the share coordinator.
     pub fn new(stored: &Stored, settings: ShareSettings) -> Self {
         let mut deliveries = Ranges::new();
         for batch in &stored.state_batches {
@@ -130,12 +132,12 @@ impl SharePartition {
         partition
     }
 
-    /// Grows with every change that has to be stored.
+    /// Returns a counter that increases with every change that must be stored.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// The start, and the ranges that have changed since the last call. The caller adds its epochs.
+    /// Returns the start offset and the ranges that changed since the last call. The caller fills in the epochs.
     pub fn take_changes(&mut self) -> Stored {
         let unstored = std::mem::take(&mut self.unstored);
         Stored {
@@ -149,7 +151,7 @@ impl SharePartition {
         }
     }
 
-    /// See the type.
+    /// Returns the current record counts.
     pub fn tally(&self) -> Tally {
         Tally {
             held: self.count(|delivery| delivery.lock().is_some()),
@@ -166,7 +168,7 @@ impl SharePartition {
             .sum()
     }
 
-    /// The first record to hand out; `None` while as many records are in flight as may be.
+    /// Returns the first offset that can be delivered, or `None` if the limit of in-flight records is reached.
     pub fn next_available(&self) -> Option<Offset> {
         let mut next = self.start;
         for (offsets, delivery) in self.deliveries.iter() {
@@ -179,7 +181,7 @@ impl SharePartition {
         (next - self.start < self.settings.in_flight_max).then_some(Offset(next))
     }
 
-    /// Retention or an administrator has deleted the records below `log_start`.
+    /// Advances the start offset to `log_start` after retention or an administrator deleted earlier records.
     pub fn skip_to(&mut self, log_start: Offset) {
         if log_start.0 > self.start {
             self.start = log_start.0;
@@ -189,16 +191,16 @@ impl SharePartition {
         }
     }
 
-    /// Hands out records of `batches`, which the log has from [`Self::next_available`] on.
+    /// Acquires records for a member. `batches` are the batches in the log from [`Self::next_available`] on.
     pub fn acquire(
         &mut self,
         now: Timestamp,
-        demand: &Demand,
+        request: &Demand,
         batches: &[BatchSpan],
     ) -> Vec<AcquiredRecords> {
-        let (mut acquired, mut left) = (Vec::new(), demand.records_max);
+        let (mut acquired, mut left) = (Vec::new(), request.records_max);
         let Some(Offset(mut next)) = self.next_available() else { return acquired };
-        let state = RecordState::Acquired { member: demand.member.clone(), until: self.lock_end(now) };
+        let state = RecordState::Acquired { member: request.member.clone(), until: self.lock_end(now) };
         for BatchSpan { offsets, is_deliverable } in batches {
             self.archive(next..if *is_deliverable { offsets.start } else { offsets.end });
             next = next.max(offsets.end);
@@ -210,9 +212,9 @@ impl SharePartition {
                 }
                 let room = if count == 0 { SPAN_MAX - (part.start - self.start) } else { SPAN_MAX };
                 let size = (part.end - part.start).min(portion.unwrap_or(room));
-                let taken = part.start..part.start + if demand.is_exact { size.min(left) } else { size };
+                let taken = part.start..part.start + if request.is_exact { size.min(left) } else { size };
                 let count = count.saturating_add(1);
-                list(&mut acquired, &taken, count, demand.batch_size);
+                list(&mut acquired, &taken, count, request.batch_size);
                 left = if portion.is_some() { 0 } else { left - (taken.end - taken.start) };
                 self.deliveries.insert(taken, Delivery { state: state.clone(), count });
             }
@@ -220,15 +222,16 @@ impl SharePartition {
         acquired
     }
 
-    /// From half of its deliveries on a record comes in ever smaller portions, and at last alone: a record that crashes its
-    /// readers must not use up the deliveries of its neighbours.
+    /// Returns the limit on records per delivery for records that have failed repeatedly. After half of the allowed deliveries,
+    /// they are delivered in ever smaller groups, and finally alone. This keeps a record that crashes its consumers from using up
+    /// the deliveries of its neighbours.
     fn portion(&self, count: i16, batch_size: i64) -> Option<i64> {
         let max = self.settings.deliveries_max;
         let halvings = u32::try_from(count - (max - max / 2).max(2)).ok()? + 1;
         Some(if count >= max - 1 { 1 } else { batch_size.unbounded_shr(halvings).max(1) })
     }
 
-    /// The available parts of a range, with their delivery counts.
+    /// Returns the available parts of a range, with their delivery counts.
     fn available(&self, offsets: Range<i64>) -> Vec<(Range<i64>, i16)> {
         let parts = parts(&self.deliveries, offsets.start.max(self.start)..offsets.end).into_iter();
         let parts = parts.map(|(part, delivery)| (part, delivery.unwrap_or_default()));
@@ -244,7 +247,8 @@ impl SharePartition {
         }
     }
 
-    /// Takes all acknowledgements of a request, or none. `may_renew`: the request says that it renews locks.
+    /// Applies all acknowledgements of a request, or none of them. `may_renew` is true if the request declares that it renews
+    /// locks.
     ///
     /// # Errors
     /// INVALID_REQUEST for a malformed list, INVALID_RECORD_STATE if the member does not hold a record.
@@ -282,7 +286,7 @@ impl SharePartition {
         self.release_where(|(holder, _)| holder == member);
     }
 
-    /// Releases the records whose locks have run out. Returns when the next lock does.
+    /// Releases the records whose locks have expired. Returns the next lock expiry.
     pub fn expire(&mut self, now: Timestamp) -> Option<Timestamp> {
         self.release_where(|(_, until)| until <= now);
         self.deliveries.iter().filter_map(|(_, delivery)| Some(delivery.lock()?.1)).min()
@@ -301,7 +305,7 @@ impl SharePartition {
         now.plus_ms(self.settings.lock_ms.into())
     }
 
-    /// Ends a delivery as an acknowledgement of this type does.
+    /// Ends a delivery with the acknowledgement type `kind`.
     fn settle(&mut self, offsets: Range<i64>, count: i16, kind: i8) {
         let (state, stored) = match kind {
             ACCEPT => (RecordState::Acknowledged, ACKNOWLEDGED),
@@ -343,7 +347,8 @@ fn list(acquired: &mut Vec<AcquiredRecords>, offsets: &Range<i64>, delivery_coun
     }
 }
 
-/// Ranges of one type each. A batch has one type for all its offsets, or one for each.
+/// Validates acknowledgement batches and splits them into ranges of one type. A batch has either one type for all its offsets or
+/// one type per offset.
 fn runs(batches: &[Acknowledgement], kind_max: i8) -> Result<Vec<(Range<i64>, i8)>, ErrorCode> {
     let (mut runs, mut next) = (Vec::new(), 0);
     for Acknowledgement { first_offset, last_offset, acknowledge_types: kinds } in batches {

@@ -1,13 +1,13 @@
-//! A value for each offset, kept as ranges. Neighbours with equal values are one range.
+//! Helpers for maps from offset ranges to values. Adjacent ranges with equal values are merged.
 
 use std::ops::Range;
 
 use rangemap::RangeMap;
 
-/// See the file.
+/// A map from offset ranges to values.
 pub(super) type Ranges<T> = RangeMap<i64, T>;
 
-/// All parts of `range` in order, each with its value if it has one.
+/// Splits `range` into consecutive parts, each with its value if it has one.
 pub(super) fn parts<T: Clone + Eq>(ranges: &Ranges<T>, range: Range<i64>) -> Vec<(Range<i64>, Option<T>)> {
     let (mut parts, mut next) = (Vec::new(), range.start);
     if range.is_empty() {
@@ -24,14 +24,14 @@ pub(super) fn parts<T: Clone + Eq>(ranges: &Ranges<T>, range: Range<i64>) -> Vec
     parts
 }
 
-/// Forgets the offsets below `start`.
+/// Removes the offsets below `start`.
 pub(super) fn cut<T: Clone + Eq>(ranges: &mut Ranges<T>, start: i64) {
     if start > 0 {
         ranges.remove(0..start);
     }
 }
 
-/// The offsets from `first` to `last`, as messages name them. Negative offsets do not exist.
+/// Converts the inclusive bounds used in messages to a half-open range. Negative offsets are excluded.
 pub(super) fn inclusive(first: i64, last: i64) -> Range<i64> {
     first.max(0)..last.saturating_add(1)
 }

@@ -1,4 +1,5 @@
-//! The records of `__share_group_state`, in Kafka's format: a snapshot of a share partition (kind 0), or an update to it (kind 1).
+//! The records of `__share_group_state`, in Kafka's format: a snapshot of a share partition (type 0), or an update to it (type
+//! 1).
 
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ use milena_protocol::{DecodeError, Decoder, Message, PartitionIndex, Record, Top
 
 use super::ShareKey;
 
-/// The stored states of records. Kafka 4.3 reserves 3, archiving, which counts as archived here.
+/// The stored delivery states. Kafka 4.3 reserves 3 for archiving, which Milena treats as archived.
 pub(super) const AVAILABLE: i8 = 0;
 pub(super) const ACKNOWLEDGED: i8 = 2;
 pub(super) const ARCHIVED: i8 = 4;
@@ -22,7 +23,7 @@ pub(super) fn state_batch(offsets: &Range<i64>, delivery_state: i8, delivery_cou
     StateBatch { first_offset: offsets.start, last_offset: offsets.end - 1, delivery_state, delivery_count }
 }
 
-/// Converts a list of state batches. Every message has a type of its own for them.
+/// Converts a list of state batches between message types. Each message defines its own state batch struct.
 #[macro_export]
 macro_rules! state_batches {
     ($batches:expr => $($into:ident)::+) => {
@@ -35,17 +36,17 @@ macro_rules! state_batches {
     };
 }
 
-/// A record.
+/// A record of `__share_group_state`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ShareRecord {
-    /// The whole state; `None` removes it.
+    /// The complete state, or `None` for a tombstone.
     Snapshot(ShareKey, Option<Stored>),
-    /// A new start, a new leader epoch and changed ranges. The state epoch and the times are not a part of it.
+    /// A new start offset, leader epoch and changed ranges. An update has no state epoch and no timestamps.
     Update(ShareKey, Stored),
 }
 
 impl ShareRecord {
-    /// Key and value as they stand in the log.
+    /// Encodes the key and value for the log.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
         let (Self::Snapshot(key, _) | Self::Update(key, _)) = self;
         let (group_id, (TopicId(topic_id), PartitionIndex(partition))) = (key.group.clone(), key.partition);
@@ -73,10 +74,10 @@ impl ShareRecord {
         }
     }
 
-    /// Reads a record of the log; `None` for a kind that is not known.
+    /// Decodes a record from the log. Returns `None` for an unknown record type.
     ///
     /// # Errors
-    /// If the bytes are not what their first two bytes promise.
+    /// Fails if the key or value is malformed for its type and version.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
         let mut decoder = Decoder::new(key);
         let kind @ (ShareSnapshotKey::KEY | ShareUpdateKey::KEY) = decoder.i16()? else { return Ok(None) };

@@ -1,6 +1,6 @@
 //! Share sessions: the partitions that a member fetches from this broker, and the epoch of its next request.
 //!
-//! Epoch 0 opens a session, and replaces the member's former one. Epoch -1 or the end of the connection closes it.
+//! Epoch 0 opens a session and replaces the member's previous one. Epoch -1 or closing the connection ends the session.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::group::{Partitions, TopicPartition};
 
 /// The epoch of a request that opens a session.
 pub const OPENING_EPOCH: i32 = 0;
-/// The epoch of a request that closes it.
+/// The epoch of a request that closes a session.
 pub const CLOSING_EPOCH: i32 = -1;
-/// Partitions of one session.
+/// The maximum number of partitions in one session.
 const PARTITIONS_MAX: usize = 20_000;
-/// The length of a UUID as text, which clients use.
+/// The maximum length of a member id. Clients use a UUID, whose text has this length.
 const MEMBER_BYTES_MAX: usize = 36;
 
-/// A member of a share group.
+/// Identifies the session of one share group member.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionKey {
     /// The group.
@@ -28,7 +28,7 @@ pub struct SessionKey {
 }
 
 impl SessionKey {
-    /// With copies of the ids of a request.
+    /// Creates a key from copies of the ids in a request.
     ///
     /// # Errors
     /// INVALID_REQUEST if an id is missing or too long.
@@ -47,7 +47,7 @@ struct Session<C> {
     fetches: usize,
 }
 
-/// The sessions of a broker. `C` names a connection.
+/// The share sessions of a broker. `C` identifies a connection.
 #[derive(Debug)]
 pub struct Sessions<C> {
     max: usize,
@@ -55,15 +55,16 @@ pub struct Sessions<C> {
 }
 
 impl<C: PartialEq> Sessions<C> {
-    /// Room for `max` sessions.
+    /// Creates a table for at most `max` sessions.
     pub fn new(max: usize) -> Self {
         Self { max, open: BTreeMap::new() }
     }
 
-    /// Takes the epoch of a request. A session that the request closes stays until [`Self::close`].
+    /// Validates a request's epoch and advances or opens the session. After a closing epoch, the session stays until
+    /// [`Self::close`].
     ///
     /// # Errors
-    /// If there is no such session, no room for it, or another epoch is due.
+    /// Fails if the session does not exist, the session limit is reached, or the epoch is wrong.
     pub fn advance(&mut self, key: &SessionKey, epoch: i32, connection: C) -> Result<(), ErrorCode> {
         if epoch == OPENING_EPOCH {
             if self.open.len() >= self.max && !self.contains(key) {
@@ -83,10 +84,10 @@ impl<C: PartialEq> Sessions<C> {
         Ok(())
     }
 
-    /// Changes the partitions of a session and returns them. Each call begins with another, so that none is starved.
+    /// Updates the partitions of a session and returns them. Each call rotates the order, so that no partition starves.
     ///
     /// # Errors
-    /// If there is no such session, or it would grow beyond its limit.
+    /// Fails if the session does not exist or would exceed its partition limit.
     pub fn partitions(
         &mut self,
         key: &SessionKey,
@@ -116,7 +117,7 @@ impl<C: PartialEq> Sessions<C> {
         self.open.range(first..).next().is_some_and(|(key, _)| key.group == *group)
     }
 
-    /// The sessions that were opened on a connection.
+    /// Returns the sessions that were opened on a connection.
     pub fn of_connection(&self, connection: &C) -> Vec<SessionKey> {
         self.open.iter().filter(|(_, it)| it.connection == *connection).map(|(key, _)| key.clone()).collect()
     }

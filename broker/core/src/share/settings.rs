@@ -1,33 +1,33 @@
-//! The group keys that decide how the leader of a partition hands out records.
+//! The group settings that control how a partition leader delivers records.
 
 use crate::config::duration_ms;
 use crate::config::group::{self as keys, GroupConfig};
 
-/// Where a share partition without a start begins.
+/// Where a share partition starts if it has no start offset yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetReset {
     /// At the log start.
     Earliest,
     /// At the high watermark.
     Latest,
-    /// At the first record of the last so many milliseconds.
+    /// At the first record that is no older than this many milliseconds.
     ByDuration(i64),
 }
 
-/// The values in effect for one group.
+/// The effective settings of one share group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShareSettings {
-    /// How long a member holds a record.
+    /// How long an acquired record stays locked.
     pub lock_ms: i32,
-    /// Deliveries after which a record is archived.
+    /// The number of deliveries after which a record is archived.
     pub deliveries_max: i16,
-    /// How far beyond its start a partition hands out records.
+    /// The maximum distance from the start offset at which records are delivered.
     pub in_flight_max: i64,
     /// Whether members may extend a lock.
     pub may_renew: bool,
     /// Whether records of open and aborted transactions are left out.
     pub reads_committed: bool,
-    /// See the type.
+    /// The value of `share.auto.offset.reset`.
     pub reset: OffsetReset,
 }
 

@@ -1,8 +1,9 @@
 //! The share coordinator of one `__share_group_state` partition: the stored state of share partitions.
 //!
-//! - Initialize sets the state epoch, Read sets the leader epoch, Write sets neither. Older epochs are fenced.
-//! - The topic is not compacted. [`Snapshots`] writes every state anew; the log before that can then be deleted.
-//! - A late Write moves no start back and makes no finished record available. Kafka's `ShareCoordinatorShard` allows both.
+//! - Initialize sets the state epoch, Read sets the leader epoch, and Write sets neither. Older epochs are fenced.
+//! - The topic is not compacted. [`Snapshots`] rewrites every state, after which the earlier log can be deleted.
+//! - A delayed Write never moves the start offset back or makes a finished record available again. Kafka's
+//!   `ShareCoordinatorShard` allows both.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,23 +18,23 @@ use crate::config::topic::CLEANUP_POLICY;
 use crate::machine::{Machine, Outcome, Ticket, questions};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 
-/// Share partitions of one coordinator.
+/// The maximum number of share partitions per coordinator.
 const STATES_MAX: usize = 200_000;
-/// Ranges of one share partition: its snapshot must fit into a batch of a megabyte.
+/// The maximum number of ranges per share partition, so that its snapshot fits into a batch of one megabyte.
 pub(super) const RANGES_MAX: usize = 48_000;
 
-/// Everything a share coordinator can be asked.
+/// A request to the share coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StateRequest {
-    /// About one share partition.
+    /// An operation on one share partition.
     Step(StateStep),
-    /// About all.
+    /// Writes snapshots of all share partitions.
     Snapshots(Snapshots),
-    /// Topics are gone.
+    /// Removes the state of deleted topics.
     TopicsDeleted(Vec<TopicId>),
 }
 
-/// The answer to a [`StateRequest`].
+/// The reply to a [`StateRequest`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum StateReply {
     /// The state, for Read and Summary.
@@ -46,22 +47,22 @@ pub enum StateReply {
 #[derive(Debug, Clone, PartialEq)]
 pub struct StateStep(pub ShareKey, pub Operation);
 
-/// Write a snapshot of every state, if a log of so many records gets shorter by that.
+/// Writes a snapshot of every state if that would shorten the log. The value is the current number of records in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Snapshots(pub i64);
 
-/// See [`StateStep`]. An epoch of -1 is not checked.
+/// The operation of a [`StateStep`]. An epoch of -1 is not checked.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
-    /// Begin anew with this state epoch, at this offset.
+    /// Resets the state with this state epoch and start offset.
     Initialize(i32, Offset),
-    /// Return the state to the leader of this epoch.
+    /// Returns the state to the leader with this epoch.
     Read(LeaderEpoch),
-    /// Return the state without its ranges.
+    /// Returns the state without its ranges.
     Summary,
-    /// Store a new start and changed ranges.
+    /// Stores a new start offset and changed ranges.
     Write(Stored),
-    /// Remove the state.
+    /// Removes the state.
     Delete,
 }
 
@@ -74,9 +75,9 @@ questions! {
 /// The state of one share partition.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct State {
-    /// Without ranges.
+    /// The stored state without its ranges.
     summary: Stored,
-    /// Delivery count and state.
+    /// The delivery count and delivery state of each range.
     ranges: Ranges<(i16, i8)>,
     updates_since_snapshot: i32,
 }
@@ -113,7 +114,7 @@ impl State {
     }
 
     fn check(&self, leader_epoch: i32, state_epoch: i32) -> Result<(), ErrorCode> {
-        let is_older = |given: i32, known: i32| given != -1 && given < known;
+        let is_older = |requested: i32, known: i32| requested != -1 && requested < known;
         match () {
             () if is_older(leader_epoch, self.summary.leader_epoch) => Err(ErrorCode::FencedLeaderEpoch),
             () if is_older(state_epoch, self.summary.state_epoch) => Err(ErrorCode::FencedStateEpoch),
@@ -122,7 +123,7 @@ impl State {
     }
 }
 
-/// See the file.
+/// The state machine of a share coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ShareStates {
     updates_per_snapshot: i32,
@@ -131,12 +132,12 @@ pub struct ShareStates {
 }
 
 impl ShareStates {
-    /// A coordinator of nothing; `replay` fills it.
+    /// Creates an empty coordinator. `replay` loads its state.
     pub fn new(updates_per_snapshot: i32) -> Self {
         Self { updates_per_snapshot, image: Arc::default(), states: BTreeMap::new() }
     }
 
-    /// Takes in the metadata. To be called before each step.
+    /// Sets the metadata image. Call this before each step.
     pub fn set_image(&mut self, image: Arc<MetadataImage>) {
         self.image = image;
     }
@@ -242,7 +243,7 @@ impl Machine for ShareStates {
     fn handle(
         &mut self,
         now: Timestamp,
-        ticket: Ticket,
+        call_id: Ticket,
         request: StateRequest,
     ) -> Outcome<ShareRecord, StateReply> {
         let mut records = Vec::new();
@@ -265,7 +266,7 @@ impl Machine for ShareStates {
                     StateReply::Done(true)
                 }
             };
-        Outcome { records, ..Outcome::reply(ticket, reply) }
+        Outcome { records, ..Outcome::reply(call_id, reply) }
     }
 
     fn replay(&mut self, record: &ShareRecord) {
@@ -277,7 +278,7 @@ impl Machine for ShareStates {
                 state.merge(stored);
                 self.states.insert(key.clone(), state);
             }
-            // Without a state its snapshot was deleted with the start of the log, and a later snapshot follows.
+            // If there is no state, its snapshot was deleted with the start of the log, and a later snapshot follows.
             ShareRecord::Update(key, update) => {
                 if let Some(state) = self.states.get_mut(key) {
                     state.merge(update);

@@ -1,4 +1,4 @@
-//! A share partition with its coordinator. `tests/broker/modern_groups` compares the answers with Kafka's.
+//! Tests of a share partition together with its coordinator. `tests/broker/modern_groups` compares the responses with Kafka's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,7 +22,7 @@ const SETTINGS: ShareSettings = ShareSettings {
 };
 const TOPIC: Uuid = Uuid::from_u128(7);
 
-/// A leader, its coordinator and that one's log.
+/// A partition leader, its share coordinator and the coordinator's log.
 struct World {
     leader: SharePartition,
     leader_epoch: i32,
@@ -41,7 +41,7 @@ fn coordinator() -> ShareStates {
     coordinator
 }
 
-/// Batches of eight offsets. Compaction has removed the third, and the fifth was aborted.
+/// Returns batches of eight offsets. Compaction has removed the third, and the fifth was aborted.
 fn batches() -> Vec<BatchSpan> {
     [0, 1, 3, 4, 5, 6].map(|at| BatchSpan { offsets: at * 8..at * 8 + 8, is_deliverable: at != 4 }).into()
 }
@@ -49,14 +49,14 @@ fn batches() -> Vec<BatchSpan> {
 impl World {
     fn new() -> Self {
         let leader = SharePartition::new(&Stored::default(), SETTINGS);
-        let mut world =
+        let mut fixture =
             Self { leader, leader_epoch: 0, coordinator: coordinator(), log: Vec::new(), now: Timestamp(0) };
-        world.step(Operation::Initialize(0, Offset::ZERO)).unwrap();
-        world
+        fixture.step(Operation::Initialize(0, Offset::ZERO)).unwrap();
+        fixture
     }
 
-    fn ask<Q: Question<ShareStates>>(&mut self, question: Q) -> Q::Answer {
-        let mut outcome = self.coordinator.handle(self.now, Ticket(0), question.into_request());
+    fn ask<Q: Question<ShareStates>>(&mut self, request: Q) -> Q::Answer {
+        let mut outcome = self.coordinator.handle(self.now, Ticket(0), request.into_request());
         outcome.records.iter().for_each(|record| self.coordinator.replay(record));
         self.log.extend(outcome.records);
         Q::answer(outcome.replies.remove(0).1).unwrap()
@@ -72,7 +72,7 @@ impl World {
         update
     }
 
-    /// Another coordinator and another leader.
+    /// Rebuilds the coordinator from its log and replaces the leader.
     fn fail_over(&mut self) {
         let mut rebuilt = coordinator();
         for (key, value) in self.log.iter().map(ShareRecord::encode) {
@@ -87,9 +87,9 @@ impl World {
     }
 
     fn acquire(&mut self, member: &str, records_max: i64) -> Vec<(i64, i16)> {
-        let demand =
+        let request =
             Demand { member: member.into(), records_max, is_exact: records_max % 2 == 1, batch_size: 100 };
-        let acquired = self.leader.acquire(self.now, &demand, &batches()).into_iter();
+        let acquired = self.leader.acquire(self.now, &request, &batches()).into_iter();
         acquired
             .flat_map(|it| (it.first_offset..=it.last_offset).map(move |offset| (offset, it.delivery_count)))
             .collect()
@@ -107,74 +107,74 @@ impl World {
 
 #[test]
 fn lock_ends_unless_it_is_renewed() {
-    let mut world = World::new();
-    world.acquire("a", 3);
-    world.now = Timestamp(60);
-    world.acknowledge("a", 1..2, 4).unwrap();
-    assert_eq!(world.leader.expire(Timestamp(100)), Some(Timestamp(160)));
-    assert_eq!(world.leader.tally(), Tally { held: 1, released: 2, given_up: 0 });
-    assert_eq!(world.acknowledge("a", 1..3, 1), Err(ErrorCode::InvalidRecordState));
-    assert_eq!(world.acquire("b", 3), [(0, 2), (2, 2), (3, 1)]);
+    let mut fixture = World::new();
+    fixture.acquire("a", 3);
+    fixture.now = Timestamp(60);
+    fixture.acknowledge("a", 1..2, 4).unwrap();
+    assert_eq!(fixture.leader.expire(Timestamp(100)), Some(Timestamp(160)));
+    assert_eq!(fixture.leader.tally(), Tally { held: 1, released: 2, given_up: 0 });
+    assert_eq!(fixture.acknowledge("a", 1..3, 1), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(fixture.acquire("b", 3), [(0, 2), (2, 2), (3, 1)]);
 }
 
 #[test]
 fn unfinished_record_limits_the_records_in_flight() {
-    let mut world = World::new();
-    assert_eq!(world.acquire("a", 100).len(), 16);
-    world.acknowledge("a", 1..16, 1).unwrap();
-    assert_eq!(world.leader.next_available(), None);
-    world.leader.skip_to(Offset(1));
-    assert_eq!(world.leader.next_available(), Some(Offset(24)));
+    let mut fixture = World::new();
+    assert_eq!(fixture.acquire("a", 100).len(), 16);
+    fixture.acknowledge("a", 1..16, 1).unwrap();
+    assert_eq!(fixture.leader.next_available(), None);
+    fixture.leader.skip_to(Offset(1));
+    assert_eq!(fixture.leader.next_available(), Some(Offset(24)));
 }
 
 #[test]
 fn late_write_undoes_nothing() {
-    let mut world = World::new();
-    world.acquire("a", 3);
-    world.leader.release(&"a".into());
-    let late = world.store();
-    world.acquire("a", 3);
-    [0..1, 2..3].into_iter().for_each(|offsets| world.acknowledge("a", offsets, 1).unwrap());
-    world.store();
-    world.step(Operation::Write(late.clone())).unwrap();
-    world.fail_over();
-    assert_eq!(world.step(Operation::Write(late)), Err(ErrorCode::FencedLeaderEpoch));
-    assert_eq!(world.acquire("a", 3), [(1, 2), (3, 1), (4, 1)]);
+    let mut fixture = World::new();
+    fixture.acquire("a", 3);
+    fixture.leader.release(&"a".into());
+    let late = fixture.store();
+    fixture.acquire("a", 3);
+    [0..1, 2..3].into_iter().for_each(|offsets| fixture.acknowledge("a", offsets, 1).unwrap());
+    fixture.store();
+    fixture.step(Operation::Write(late.clone())).unwrap();
+    fixture.fail_over();
+    assert_eq!(fixture.step(Operation::Write(late)), Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(fixture.acquire("a", 3), [(1, 2), (3, 1), (4, 1)]);
 }
 
 proptest! {
     #[test]
     fn record_has_one_holder_and_is_delivered_until_it_is_finished(steps in prop::collection::vec((0..12i8, 0..2usize, 1..12i64), 0..150)) {
-        let (mut world, mut held, mut finished) = (World::new(), BTreeMap::new(), BTreeSet::new());
+        let (mut fixture, mut held, mut finished) = (World::new(), BTreeMap::new(), BTreeSet::new());
         let draining = [(0, 0, 1), (9, 0, 1), (1, 0, 99)].into_iter().cycle().take(3 * 60);
         for (step, member, count) in steps.into_iter().chain(draining) {
             let member = ["a", "b"][member];
             match step {
                 0 => {
-                    world.leader.expire(Timestamp(100));
+                    fixture.leader.expire(Timestamp(100));
                     finished.extend(std::mem::take(&mut held).into_iter().filter(|(_, (_, count))| *count == 5).map(|it| it.0));
                 }
                 1..=3 => for (offset, (_, deliveries)) in held.extract_if(.., |_, it| it.0 == member).take(count.try_into().unwrap()) {
-                    prop_assert_eq!(world.acknowledge(member, offset..offset + 1, step), Ok(()));
+                    prop_assert_eq!(fixture.acknowledge(member, offset..offset + 1, step), Ok(()));
                     finished.extend((step != 2 || deliveries == 5).then_some(offset));
                 },
                 4 => {
-                    world.fail_over();
+                    fixture.fail_over();
                     held.clear();
                 }
                 5 => {
-                    let before = world.log.len();
-                    if world.ask(Snapshots(before.try_into().unwrap())) {
-                        world.log.drain(..before);
+                    let before = fixture.log.len();
+                    if fixture.ask(Snapshots(before.try_into().unwrap())) {
+                        fixture.log.drain(..before);
                     }
                 }
-                _ => for (offset, deliveries) in world.acquire(member, count) {
+                _ => for (offset, deliveries) in fixture.acquire(member, count) {
                     prop_assert!(!finished.contains(&offset) && held.insert(offset, (member, deliveries)).is_none());
                 },
             }
-            world.store();
+            fixture.store();
         }
         prop_assert!(batches().into_iter().filter(|it| it.is_deliverable).flat_map(|it| it.offsets).eq(finished));
-        prop_assert_eq!(world.step(Operation::Summary).unwrap().start_offset, 56);
+        prop_assert_eq!(fixture.step(Operation::Summary).unwrap().start_offset, 56);
     }
 }

@@ -1,15 +1,17 @@
-//! EndTxn: the decision of a producer.
+//! EndTxn: a producer commits or aborts its transaction.
 //!
-//! | state | version 2, present epoch: commit / abort | version 2, the epoch before: commit / abort | older: commit / abort |
+//! Each cell shows the result of a commit / of an abort. "Invalid" is INVALID_TXN_STATE. "Retry" is success without a change.
+//!
+//! | state | version 2, current epoch | version 2, previous epoch | older versions |
 //! |---|---|---|---|
-//! | Empty | INVALID_TXN_STATE / an empty abort | PRODUCER_FENCED | INVALID_TXN_STATE |
-//! | Ongoing | decided | PRODUCER_FENCED | decided |
-//! | Prepare* | CONCURRENT_TRANSACTIONS | the same | the same |
-//! | CompleteCommit | INVALID_TXN_STATE / an empty abort | done before / INVALID_TXN_STATE | done before / INVALID_TXN_STATE |
-//! | CompleteAbort | INVALID_TXN_STATE / an empty abort | INVALID_TXN_STATE / done before | INVALID_TXN_STATE / done before |
+//! | Empty | invalid / an empty abort | PRODUCER_FENCED | invalid |
+//! | Ongoing | moves to Prepare* | PRODUCER_FENCED | moves to Prepare* |
+//! | Prepare* | CONCURRENT_TRANSACTIONS | CONCURRENT_TRANSACTIONS | CONCURRENT_TRANSACTIONS |
+//! | CompleteCommit | invalid / an empty abort | retry / invalid | retry / invalid |
+//! | CompleteAbort | invalid / an empty abort | invalid / retry | invalid / retry |
 //!
-//! The epoch before comes with a request that is sent again because its answer was lost. Where the epochs ran out meanwhile it
-//! comes with the previous producer.
+//! A request has the previous epoch if the producer retries it because the response was lost. If the first attempt exhausted the
+//! epochs, the retry has the previous producer id.
 
 use milena_protocol::{ErrorCode, ProducerEpoch, Timestamp};
 
@@ -18,39 +20,39 @@ use super::{NO_ID, State, Step, Transaction, Transactions, VERSION_WITH_EPOCHS, 
 
 impl Transactions {
     pub(super) fn end(&self, now: Timestamp, request: &End) -> Step {
-        let refused = |code| Step::answer(Reply::End(Err(code)));
+        let reject = |code| Step::answer(Reply::End(Err(code)));
         let Some(known) = self.ids.get(&request.id) else {
-            return refused(ErrorCode::InvalidProducerIdMapping);
+            return reject(ErrorCode::InvalidProducerIdMapping);
         };
         let has_epochs = request.version >= VERSION_WITH_EPOCHS;
         if has_epochs && known.state.is_decided() {
-            return refused(ErrorCode::ConcurrentTransactions);
+            return reject(ErrorCode::ConcurrentTransactions);
         }
         let is_repeated = has_epochs && is_repeated(known, request.producer);
         if known.producer_id != request.producer.id && !is_repeated {
-            return refused(ErrorCode::InvalidProducerIdMapping);
+            return reject(ErrorCode::InvalidProducerIdMapping);
         }
         if known.epoch != request.producer.epoch && !is_repeated {
-            return refused(ErrorCode::ProducerFenced);
+            return reject(ErrorCode::ProducerFenced);
         }
-        let present = Producer { id: known.producer_id, epoch: known.epoch };
+        let current = Producer { id: known.producer_id, epoch: known.epoch };
         match known.state {
-            State::PrepareCommit | State::PrepareAbort => refused(ErrorCode::ConcurrentTransactions),
-            State::Empty | State::Ongoing if is_repeated => refused(ErrorCode::ProducerFenced),
+            State::PrepareCommit | State::PrepareAbort => reject(ErrorCode::ConcurrentTransactions),
+            State::Empty | State::Ongoing if is_repeated => reject(ErrorCode::ProducerFenced),
             State::Ongoing => decide(known, request, now),
             _ if has_epochs && !is_repeated && !request.is_commit => decide(known, request, now),
             State::CompleteCommit if request.is_commit && (is_repeated || !has_epochs) => {
-                Step::answer(Reply::End(Ok(Some(present))))
+                Step::answer(Reply::End(Ok(Some(current))))
             }
             State::CompleteAbort if !request.is_commit && (is_repeated || !has_epochs) => {
-                Step::answer(Reply::End(Ok(Some(present))))
+                Step::answer(Reply::End(Ok(Some(current))))
             }
-            _ => refused(ErrorCode::InvalidTxnState),
+            _ => reject(ErrorCode::InvalidTxnState),
         }
     }
 }
 
-/// Whether the producer speaks of the transaction before, whose end gave it the present epoch.
+/// Returns whether the request is a retry for the previous transaction, whose end bumped the epoch to the current one.
 fn is_repeated(known: &Transaction, producer: Producer) -> bool {
     let next = ProducerEpoch(producer.epoch.0.saturating_add(1));
     let has_run_out = producer.id == known.previous_producer_id

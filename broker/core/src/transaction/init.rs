@@ -1,15 +1,15 @@
-//! InitProducerId: which producer and epoch have a transactional id from here on.
+//! InitProducerId: assigns the producer id and epoch of a transactional id.
 //!
-//! | the id is | the caller names | it gets |
+//! | state of the id | epoch in the request | result |
 //! |---|---|---|
-//! | new | anything | a new producer, epoch 0 |
-//! | idle | nobody | the next epoch |
-//! | idle | the present epoch | the next epoch: it recovers from an error |
-//! | idle | the epoch before | the present one: an answer was lost |
-//! | idle, its epochs run out | nobody, or the present epoch | another producer, epoch 0 |
-//! | open | nobody, or the present epoch | CONCURRENT_TRANSACTIONS, and the transaction is aborted |
-//! | decided | anything | CONCURRENT_TRANSACTIONS |
-//! | any | another producer or epoch | PRODUCER_FENCED |
+//! | new | any | a new producer id, epoch 0 |
+//! | idle | none | the next epoch |
+//! | idle | the current epoch | the next epoch: the producer is recovering from an error |
+//! | idle | the previous epoch | the current epoch: a response was lost |
+//! | idle, epochs exhausted | none, or the current epoch | a new producer id, epoch 0 |
+//! | Ongoing | none, or the current epoch | CONCURRENT_TRANSACTIONS, and the transaction is aborted |
+//! | Prepare* | any | CONCURRENT_TRANSACTIONS |
+//! | any | another producer id or epoch | PRODUCER_FENCED |
 
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
@@ -25,7 +25,7 @@ impl Transactions {
             }
             Ok(next) => {
                 let producer = Producer { id: next.producer_id, epoch: next.epoch };
-                // The caller comes back once the old transaction is aborted everywhere.
+                // The client retries until the abort markers of the old transaction are written.
                 let is_busy = next.state.is_decided();
                 let result =
                     if is_busy { Err(ErrorCode::ConcurrentTransactions) } else { Ok(Some(producer)) };
@@ -35,7 +35,7 @@ impl Transactions {
         }
     }
 
-    /// Whether the id goes to another producer, now or after the abort.
+    /// Returns whether the transactional id needs a new producer id, now or after the abort.
     fn needs_id(&self, id: &str, next: &Transaction) -> bool {
         let runs_out = || self.ids.get(id).is_some_and(|known| is_exhausted(known.epoch));
         next.producer_id == NO_ID || next.state.is_decided() && runs_out()
@@ -60,34 +60,34 @@ impl Transactions {
         if known.state.is_decided() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
-        let is_meant = |producer: Producer| {
+        let is_same_producer = |producer: Producer| {
             producer.id == known.producer_id
                 || producer.id == known.previous_producer_id && is_exhausted(producer.epoch)
         };
-        if !request.expected.is_none_or(is_meant) {
+        if !request.expected.is_none_or(is_same_producer) {
             return Err(ErrorCode::ProducerFenced);
         }
         let epoch = request.expected.map(|producer| producer.epoch);
         if known.state == State::Ongoing {
-            // One that was fenced must not end the transaction of its successor.
-            let is_present = epoch.is_none_or(|epoch| epoch == known.epoch);
-            return if is_present {
+            // A fenced producer must not abort the transaction of its successor.
+            let is_current = epoch.is_none_or(|epoch| epoch == known.epoch);
+            return if is_current {
                 Ok(known.fenced(request.level, fresh, now))
             } else {
                 Err(ErrorCode::ProducerFenced)
             };
         }
         let last = if epoch.is_some() { known.epoch } else { ProducerEpoch::NONE };
-        let given = |id, epochs| known.given(id, epochs, request.timeout_ms, now);
+        let assign = |id, epochs| known.given(id, epochs, request.timeout_ms, now);
         match epoch {
             Some(epoch) if epoch != known.epoch && epoch != known.last_epoch => {
                 Err(ErrorCode::ProducerFenced)
             }
             Some(epoch) if epoch != known.epoch => {
-                Ok(given(known.producer_id, (known.epoch, known.last_epoch)))
+                Ok(assign(known.producer_id, (known.epoch, known.last_epoch)))
             }
-            _ if is_exhausted(known.epoch) => Ok(given(fresh, (ProducerEpoch(0), last))),
-            _ => Ok(given(known.producer_id, (ProducerEpoch(known.epoch.0 + 1), last))),
+            _ if is_exhausted(known.epoch) => Ok(assign(fresh, (ProducerEpoch(0), last))),
+            _ => Ok(assign(known.producer_id, (ProducerEpoch(known.epoch.0 + 1), last))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! ListTransactions: the ids that pass a filter.
+//! ListTransactions: lists the transactional ids that match a filter.
 
 use bytestring::ByteString;
 use milena_protocol::{ProducerId, Timestamp};

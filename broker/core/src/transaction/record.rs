@@ -1,7 +1,7 @@
 //! The records of `__transaction_state`, in Kafka's format.
 //!
-//! A value has version 1 as soon as it says something that version 0 cannot; that takes a cluster whose finalized
-//! `transaction.version` allows it.
+//! A value is encoded with version 1 only if it holds data that version 0 cannot represent. This happens only in a cluster whose
+//! finalized `transaction.version` allows it.
 
 use std::collections::BTreeMap;
 
@@ -15,26 +15,26 @@ use milena_protocol::{
 
 use super::state::{State, Transaction};
 
-/// An id as it stands from here on.
+/// A record with the new state of a transactional id.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TransactionRecord {
     /// The transactional id.
     pub id: ByteString,
-    /// `None` forgets the id.
+    /// The new state. `None` is a tombstone, which removes the id.
     pub value: Option<Transaction>,
 }
 
 impl TransactionRecord {
-    /// Key and value as they stand in the log.
+    /// Encodes the key and value for the log.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
         let key = TransactionLogKey { transactional_id: self.id.clone() };
         (key.to_key_bytes(), self.value.as_ref().map(encode_value))
     }
 
-    /// Reads a record of the log; `None` for a kind that is not known.
+    /// Decodes a log record. Returns `None` for an unknown record type.
     ///
     /// # Errors
-    /// If the bytes are not what their first two bytes promise.
+    /// Fails if the bytes do not match the type or version in their first two bytes.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
         let mut decoder = Decoder::new(key);
         if decoder.i16()? != TransactionLogKey::KEY {

@@ -1,4 +1,4 @@
-//! What the coordinator of transactions is asked and what it answers, free of wire versions.
+//! The requests and replies of the transaction coordinator, independent of wire versions.
 
 use std::collections::BTreeSet;
 
@@ -8,56 +8,56 @@ use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use super::{Transaction, Transactions};
 use crate::machine::questions;
 
-/// A partition by the name of its topic and its index.
+/// A topic name and a partition index.
 pub type TopicPartition = (ByteString, i32);
 
-/// A producer in one of its epochs.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// Everything a coordinator can be asked.
+/// A request to the transaction coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
-    /// Give the id to a producer, and end what an earlier one left.
+    /// Assigns a producer id and epoch to the transactional id, and aborts any transaction that an earlier producer left open.
     Init(Init),
-    /// Take partitions into the transaction, which begins with the first of them.
+    /// Adds partitions to the transaction. The first partition begins the transaction.
     Add(AddPartitions),
-    /// Say whether partitions are in it.
+    /// Checks whether partitions are part of the transaction.
     Verify(AddPartitions),
-    /// Decide it.
+    /// Commits or aborts the transaction.
     End(End),
-    /// Every marker of the decided transaction is written.
+    /// Reports that all markers of the transaction are written.
     Marked(ByteString, Producer),
-    /// The answer to [`Effect::TimeOut`].
+    /// Aborts a timed-out transaction. Sent in reaction to [`Effect::TimeOut`].
     TimeOut(TimeOut),
-    /// Show an id.
+    /// Describes a transactional id.
     Describe(ByteString),
-    /// Name the ids.
+    /// Lists the transactional ids.
     List(ListFilter),
 }
 
-/// The answer to the [`Request`] of the same name.
+/// The reply to the [`Request`] of the same name.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// The producer that has the id from here on; `None` where the step needs the id of a producer that nobody has: ask again
-    /// with one.
+    /// The assigned producer id and epoch. `None` means that an unused producer id is needed: repeat the request with `fresh`
+    /// set.
     Init(Result<Option<Producer>, ErrorCode>),
-    /// The partitions are in the transaction.
+    /// Whether the partitions were added to the transaction.
     Add(Result<(), ErrorCode>),
-    /// What is true of each partition.
+    /// The error code for each partition.
     Verify(Result<Vec<(TopicPartition, ErrorCode)>, ErrorCode>),
-    /// It is decided; the producer of the next transaction. `None` as in `Init`.
+    /// The producer id and epoch for the next transaction. `None` has the same meaning as in `Init`.
     End(Result<Option<Producer>, ErrorCode>),
-    /// To those who ask for no result.
+    /// The reply to requests that have no result.
     Done,
-    /// The id as it stands.
+    /// The current state of the transactional id, if it exists.
     Describe(Option<Transaction>),
-    /// The ids that pass the filter.
+    /// The transactional ids that match the filter, each with its producer id and state name.
     List(Vec<(ByteString, ProducerId, &'static str)>),
 }
 
@@ -75,120 +75,120 @@ questions! {
         Vec<(ByteString, ProducerId, &'static str)>;
 }
 
-/// Say whether partitions are in the transaction.
+/// Checks whether partitions are part of the transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verify(pub AddPartitions);
 
-/// Every marker of the decided transaction is written.
+/// Reports that all markers of the transaction are written.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Marked(pub ByteString, pub Producer);
 
-/// Show an id.
+/// Describes a transactional id.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DescribeId(pub ByteString);
 
-/// What follows from a committed decision, or from time.
+/// An action that the caller must execute after a commit or abort is recorded, or after a timeout.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Write the markers of a decided transaction, then say [`Request::Marked`].
+    /// Write the commit or abort markers, then send [`Request::Marked`].
     WriteMarkers(Markers),
-    /// The transaction takes too long: send [`Request::TimeOut`].
+    /// The transaction has timed out: send [`Request::TimeOut`].
     TimeOut(ByteString, Producer),
 }
 
-/// The end of a transaction, for every partition in it.
+/// The commit or abort markers to write to every partition of a transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Markers {
     /// The transactional id.
     pub id: ByteString,
-    /// Whose transaction it is.
+    /// The producer id of the transaction.
     pub producer_id: ProducerId,
-    /// The epoch of the markers.
+    /// The producer epoch to write in the markers.
     pub epoch: ProducerEpoch,
     /// The epoch of this coordinator.
     pub coordinator_epoch: i32,
-    /// Or an abort.
+    /// `true` for a commit, `false` for an abort.
     pub is_commit: bool,
-    /// The version of the protocol in which it was decided.
+    /// The transaction protocol version with which the transaction ended.
     pub version: i16,
-    /// Where.
+    /// The partitions to write the markers to.
     pub partitions: BTreeSet<TopicPartition>,
 }
 
-/// A request for the id.
+/// An InitProducerId request for a transactional id.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Init {
     /// The transactional id.
     pub id: ByteString,
-    /// How long a transaction may take.
+    /// The transaction timeout.
     pub timeout_ms: i32,
-    /// The producer that the caller was until now (version 3 on, KIP-360).
+    /// The client's current producer id and epoch (since version 3, KIP-360).
     pub expected: Option<Producer>,
-    /// The id of a producer that nobody has, where the first answer asked for one.
+    /// An unused producer id. Set when the request is repeated because the first reply was `None`.
     pub fresh: Option<ProducerId>,
     /// The finalized `transaction.version`.
     pub level: i16,
 }
 
-/// Partitions of a transaction.
+/// The partitions to add to a transaction, or to verify.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AddPartitions {
     /// The transactional id.
     pub id: ByteString,
-    /// Who speaks.
+    /// The producer that sent the request.
     pub producer: Producer,
-    /// Which.
+    /// The partitions to add or verify.
     pub partitions: BTreeSet<TopicPartition>,
-    /// The version of the protocol that the producer speaks.
+    /// The transaction protocol version that the producer uses.
     pub version: i16,
 }
 
-/// A decision.
+/// An EndTxn request, which commits or aborts a transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct End {
     /// The transactional id.
     pub id: ByteString,
-    /// Who speaks.
+    /// The producer that sent the request.
     pub producer: Producer,
-    /// Or an abort.
+    /// `true` for a commit, `false` for an abort.
     pub is_commit: bool,
-    /// The version of the protocol that the producer speaks.
+    /// The transaction protocol version that the producer uses.
     pub version: i16,
-    /// The id of a producer that nobody has, where the first answer asked for one.
+    /// An unused producer id. Set when the request is repeated because the first reply was `None`.
     pub fresh: Option<ProducerId>,
 }
 
-/// The end of the time that a transaction had.
+/// A request to abort a transaction that has exceeded its timeout.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TimeOut {
     /// The transactional id.
     pub id: ByteString,
-    /// Whose transaction it is.
+    /// The producer of the transaction.
     pub producer: Producer,
-    /// The id of a producer that nobody has.
+    /// An unused producer id, in case the epochs are exhausted.
     pub fresh: ProducerId,
     /// The finalized `transaction.version`.
     pub level: i16,
 }
 
-/// Which ids to list.
+/// The filter of a ListTransactions request.
 #[derive(Debug, Clone, Default)]
 pub struct ListFilter {
-    /// Names of states; empty for all.
+    /// The state names to match. Empty matches all.
     pub states: Vec<ByteString>,
-    /// Ids of producers; empty for all.
+    /// The producer ids to match. Empty matches all.
     pub producers: Vec<ProducerId>,
-    /// Only transactions that began longer ago; below 0 for all.
+    /// Matches only transactions that began more than this long ago. A negative value matches all.
     pub longer_than_ms: i64,
-    /// What the whole id matches.
+    /// A pattern that must match the whole transactional id.
     pub pattern: Option<regex::Regex>,
 }
 
 impl ListFilter {
-    /// With ids that `pattern` matches as a whole; none, or an empty one, matches all.
+    /// Sets the pattern that must match the whole transactional id. A missing or empty pattern matches all ids.
     ///
     /// # Errors
-    /// The pattern is no regular expression, or one that is too large.
+    /// Fails if the pattern is not a valid regular expression, or is too large.
     pub fn matching(self, pattern: Option<&str>) -> Result<Self, String> {
         let pattern = pattern.filter(|pattern| !pattern.is_empty());
         let pattern = pattern.map(crate::group::compile_pattern).transpose()?;

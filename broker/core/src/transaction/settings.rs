@@ -1,18 +1,18 @@
-//! What an operator may set, and the limits that nobody may.
+//! The settings and fixed limits of the transaction coordinator.
 
 use crate::config::Properties;
 use crate::config::broker::coordinators as keys;
 
-/// Transactional ids of one partition; more are refused with COORDINATOR_NOT_AVAILABLE.
+/// Maximum number of transactional ids per partition. Further ids are rejected with COORDINATOR_NOT_AVAILABLE.
 pub(super) const IDS_MAX: usize = 1_000_000;
-/// Ids that expire in one step; the next step follows after [`EXPIRY_PAUSE_MS`].
+/// Maximum number of ids that expire in one step. The next step follows after [`EXPIRY_PAUSE_MS`].
 pub(super) const EXPIRED_PER_STEP_MAX: usize = 1_000;
 /// Pause after a full expiry step. The log may have rejected the tombstones, and the next step then finds the same ids.
 pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
-/// Bytes of an id, whose length has 16 bits in the log.
+/// Maximum size of a transactional id. The log stores its length in 16 bits.
 pub(super) const ID_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The broker keys that concern transactions.
+/// The broker configuration for transactions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionSettings {
     /// `transaction.max.timeout.ms`.

@@ -1,4 +1,5 @@
-//! A transactional id, and the transitions that change it. Each yields the next state; none changes anything.
+//! The state of a transactional id and its transitions. Each transition returns the next state and does not modify the current
+//! one.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +8,20 @@ use milena_protocol::{ProducerEpoch, ProducerId, Timestamp};
 use super::request::TopicPartition;
 use super::{NO_ID, VERSION_WITH_EPOCHS, is_exhausted};
 
-/// Where an id stands; the numbers are those of the log.
+/// The state of a transactional id. The numbers are the values stored in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// A producer has it and has not begun.
+    /// The id is assigned to a producer that has not begun a transaction.
     Empty = 0,
     /// A transaction is open.
     Ongoing = 1,
-    /// It is committed, and markers are on their way.
+    /// The transaction is committed, and its markers are being written.
     PrepareCommit = 2,
-    /// It is aborted, and markers are on their way.
+    /// The transaction is aborted, and its markers are being written.
     PrepareAbort = 3,
-    /// It is committed everywhere.
+    /// All commit markers are written.
     CompleteCommit = 4,
-    /// It is aborted everywhere.
+    /// All abort markers are written.
     CompleteAbort = 5,
 }
 
@@ -34,12 +35,12 @@ impl State {
         Self::CompleteAbort,
     ];
 
-    /// The state of this number.
+    /// Returns the state that the log stores as `number`.
     pub fn of_record(number: i8) -> Option<Self> {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number).copied())
     }
 
-    /// Kafka's name.
+    /// Returns Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -51,50 +52,50 @@ impl State {
         }
     }
 
-    /// Whether Kafka has a state of this name, those included that are never stored.
+    /// Returns whether Kafka has a state with this name, including states that are never stored.
     pub fn is_name(name: &str) -> bool {
         Self::ALL.iter().any(|state| state.name() == name) || ["Dead", "PrepareEpochFence"].contains(&name)
     }
 
-    /// Whether markers are on their way.
+    /// Returns whether the transaction is committed or aborted and its markers are still being written.
     pub fn is_decided(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// Whether something is unfinished.
+    /// Returns whether a transaction has begun and is not complete yet.
     pub fn is_open(self) -> bool {
         self == Self::Ongoing || self.is_decided()
     }
 }
 
-/// A transactional id as it stands.
+/// The metadata of a transactional id.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Transaction {
-    /// Which producer has it.
+    /// The producer id that is assigned to the transactional id.
     pub producer_id: ProducerId,
-    /// In which epoch.
+    /// The current producer epoch.
     pub epoch: ProducerEpoch,
-    /// The epoch before, if a producer that recovers may come back with it. Not in the log.
+    /// The previous epoch, if a recovering producer may retry with it. Not stored in the log.
     pub(super) last_epoch: ProducerEpoch,
-    /// The producer before the epochs ran out, -1 for none.
+    /// The producer id that was used before the epochs were exhausted, or -1.
     pub(super) previous_producer_id: ProducerId,
-    /// The producer after this transaction, as its epochs run out, -1 for none.
+    /// The producer id to use after this transaction because the epochs are exhausted, or -1.
     pub(super) next_producer_id: ProducerId,
-    /// How long a transaction may take.
+    /// The transaction timeout.
     pub timeout_ms: i32,
-    /// Where it stands.
+    /// The state of the transaction.
     pub state: State,
-    /// What is in the transaction.
+    /// The partitions in the transaction.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When it began; -1 while there is none.
+    /// The start time of the transaction, or -1 if none has begun.
     pub started_at: Timestamp,
     pub(super) updated_at: Timestamp,
-    /// The version of the protocol that its producer speaks.
+    /// The transaction protocol version that the producer uses.
     pub(super) version: i16,
 }
 
 impl Transaction {
-    /// The first producer of an id.
+    /// Creates the metadata of a new transactional id.
     pub(super) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             producer_id,
@@ -115,7 +116,7 @@ impl Transaction {
         now.ms_since(self.started_at) > i64::from(self.timeout_ms)
     }
 
-    /// A producer takes it over, in this epoch of it.
+    /// Returns the state after InitProducerId assigns `producer_id`. `epochs` holds the new epoch and the previous one.
     pub(super) fn given(
         &self,
         producer_id: ProducerId,
@@ -134,7 +135,7 @@ impl Transaction {
         }
     }
 
-    /// With more partitions. The first ones begin a transaction.
+    /// Returns the state with `partitions` added. Begins a transaction if none is open.
     pub(super) fn with(&self, partitions: BTreeSet<TopicPartition>, version: i16, now: Timestamp) -> Self {
         let is_open = self.state == State::Ongoing;
         let mut next = Self { state: State::Ongoing, updated_at: now, version, ..self.clone() };
@@ -145,7 +146,8 @@ impl Transaction {
         next
     }
 
-    /// Decided by its producer, or by the coordinator, in this version of the protocol.
+    /// Returns the Prepare* state for a commit or abort under protocol `version`, whether the producer or the coordinator ends
+    /// the transaction.
     pub(super) fn decided(&self, is_commit: bool, version: i16, fresh: ProducerId, now: Timestamp) -> Self {
         let state = if is_commit { State::PrepareCommit } else { State::PrepareAbort };
         let started_at = if self.state == State::Ongoing { self.started_at } else { now };
@@ -157,7 +159,7 @@ impl Transaction {
         Self { epoch: after(self.epoch), last_epoch: self.epoch, next_producer_id, ..next }
     }
 
-    /// Aborted over the head of its producer, which cannot go on in its epoch.
+    /// Returns the state after the coordinator aborts the transaction. The epoch is bumped, which fences the producer.
     pub(super) fn fenced(&self, level: i16, fresh: ProducerId, now: Timestamp) -> Self {
         if level >= VERSION_WITH_EPOCHS {
             return self.decided(false, level, fresh, now);
@@ -166,7 +168,7 @@ impl Transaction {
         Self { epoch: after(self.epoch), last_epoch: ProducerEpoch::NONE, ..next }
     }
 
-    /// Every marker is written.
+    /// Returns the state after all markers are written.
     pub(super) fn completed(&self, now: Timestamp) -> Self {
         assert!(self.state.is_decided(), "only a decided transaction can complete, not {:?}", self.state);
         let state =

@@ -1,4 +1,4 @@
-//! The tables of `init` and `end`, a transaction from its first partition to its markers, and a log that is taken over.
+//! Tests the tables of `init` and `end`, a transaction from its first partition to its markers, and coordinator failover.
 
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
@@ -9,7 +9,7 @@ const NOW: Timestamp = Timestamp(1_000_000);
 const OLD: i16 = 0;
 const NEW: i16 = VERSION_WITH_EPOCHS;
 
-/// A coordinator whose every step is committed at once.
+/// A coordinator whose records are committed immediately.
 struct Shell {
     machine: Transactions,
     log: Vec<TransactionRecord>,
@@ -24,18 +24,18 @@ fn producer(id: i64, epoch: i16) -> Producer {
 
 impl Shell {
     fn new() -> Self {
-        let mut shell = Self {
+        let mut fixture = Self {
             machine: Transactions::new(TransactionSettings::default()),
             log: Vec::new(),
             effects: Vec::new(),
             now: NOW,
             next_id: 100,
         };
-        shell.load();
-        shell
+        fixture.load();
+        fixture
     }
 
-    /// Another broker takes over: what it finds is what the log has.
+    /// Simulates a failover: a new coordinator rebuilds its state from the log.
     fn load(&mut self) {
         self.machine = Transactions::new(TransactionSettings::default());
         for record in &self.log {
@@ -53,8 +53,8 @@ impl Shell {
         outcome.replies.into_iter().next().map(|(_, reply)| reply)
     }
 
-    fn ask<Q: Question<Transactions>>(&mut self, question: Q) -> Q::Answer {
-        let outcome = self.machine.handle(self.now, Ticket(1), question.into_request());
+    fn ask<Q: Question<Transactions>>(&mut self, request: Q) -> Q::Answer {
+        let outcome = self.machine.handle(self.now, Ticket(1), request.into_request());
         Q::answer(self.take(outcome).unwrap()).unwrap()
     }
 
@@ -84,7 +84,7 @@ impl Shell {
         self.ask(End { fresh, ..end }).map(Option::unwrap)
     }
 
-    /// Every marker that is wanted gets written.
+    /// Reports all pending markers as written, and returns them.
     fn mark(&mut self) -> Vec<Markers> {
         let mut written = Vec::new();
         for effect in std::mem::take(&mut self.effects) {
@@ -100,7 +100,7 @@ impl Shell {
         self.machine.ids["t"].state
     }
 
-    /// A transaction with a record in it, ended and marked.
+    /// Runs a transaction with one partition to completion. Returns the producer for the next transaction.
     fn run(&mut self, producer: Producer, is_commit: bool, version: i16) -> Producer {
         self.add(producer, 0, version).unwrap();
         let next = self.end(producer, is_commit, version).unwrap();
@@ -112,14 +112,14 @@ impl Shell {
 #[test]
 fn transaction_ends_with_markers_in_every_partition() {
     for (version, next) in [(OLD, producer(101, 0)), (NEW, producer(101, 1))] {
-        let mut shell = Shell::new();
-        let first = shell.init(None, version).unwrap();
+        let mut fixture = Shell::new();
+        let first = fixture.init(None, version).unwrap();
         assert_eq!(first, producer(101, 0));
-        assert_eq!((shell.add(first, 1, version), shell.add(first, 0, version)), (Ok(()), Ok(())));
-        assert_eq!(shell.end(first, true, version), Ok(next));
-        assert_eq!(shell.state(), State::PrepareCommit);
-        assert_eq!(shell.add(next, 2, version), Err(ErrorCode::ConcurrentTransactions));
-        let written = shell.mark();
+        assert_eq!((fixture.add(first, 1, version), fixture.add(first, 0, version)), (Ok(()), Ok(())));
+        assert_eq!(fixture.end(first, true, version), Ok(next));
+        assert_eq!(fixture.state(), State::PrepareCommit);
+        assert_eq!(fixture.add(next, 2, version), Err(ErrorCode::ConcurrentTransactions));
+        let written = fixture.mark();
         let expected = Markers {
             id: "t".into(),
             producer_id: first.id,
@@ -129,30 +129,30 @@ fn transaction_ends_with_markers_in_every_partition() {
             version,
             partitions: [("a".into(), 0), ("a".into(), 1)].into(),
         };
-        assert_eq!((written, shell.state()), (vec![expected], State::CompleteCommit));
-        assert!(shell.machine.ids["t"].partitions.is_empty());
-        assert_eq!(shell.add(next, 2, version), Ok(()));
+        assert_eq!((written, fixture.state()), (vec![expected], State::CompleteCommit));
+        assert!(fixture.machine.ids["t"].partitions.is_empty());
+        assert_eq!(fixture.add(next, 2, version), Ok(()));
     }
 }
 
 #[test]
 fn decided_transactions_are_marked_again_after_every_load() {
-    let mut shell = Shell::new();
-    let first = shell.init(None, NEW).unwrap();
-    shell.add(first, 0, NEW).unwrap();
-    shell.load();
-    assert!(shell.effects.is_empty(), "it is not decided");
-    shell.end(first, false, NEW).unwrap();
+    let mut fixture = Shell::new();
+    let first = fixture.init(None, NEW).unwrap();
+    fixture.add(first, 0, NEW).unwrap();
+    fixture.load();
+    assert!(fixture.effects.is_empty(), "the transaction is still open");
+    fixture.end(first, false, NEW).unwrap();
     for _ in 0..2 {
-        shell.load();
-        assert!(matches!(&shell.effects[..], [Effect::WriteMarkers(markers)] if !markers.is_commit));
+        fixture.load();
+        assert!(matches!(&fixture.effects[..], [Effect::WriteMarkers(markers)] if !markers.is_commit));
     }
-    shell.mark();
-    shell.load();
-    assert_eq!((shell.state(), shell.effects.len()), (State::CompleteAbort, 0));
+    fixture.mark();
+    fixture.load();
+    assert_eq!((fixture.state(), fixture.effects.len()), (State::CompleteAbort, 0));
 }
 
-/// What EndTxn is answered in each state: commit and abort, of the present epoch and of the one before.
+/// Checks the EndTxn result in each state, for commit and abort, with the current and the previous epoch.
 #[test]
 fn end_is_answered_as_the_table_has_it() {
     use ErrorCode::{ConcurrentTransactions as Busy, InvalidTxnState as Wrong, ProducerFenced as Fenced};
@@ -172,24 +172,24 @@ fn end_is_answered_as_the_table_has_it() {
         ("aborted", [Err(Wrong), Ok(()), Err(Fenced), Err(Fenced)]),
     ];
     for (version, rows) in [(NEW, new), (OLD, old)] {
-        for (state, answers) in rows {
-            for (place, expected) in answers.into_iter().enumerate() {
-                let mut shell = Shell::new();
-                shell.init(None, version).unwrap();
-                let mut present = shell.init(None, version).unwrap();
+        for (state, results) in rows {
+            for (position, expected) in results.into_iter().enumerate() {
+                let mut fixture = Shell::new();
+                fixture.init(None, version).unwrap();
+                let mut current = fixture.init(None, version).unwrap();
                 match state {
-                    "open" => shell.add(present, 0, version).unwrap(),
+                    "open" => fixture.add(current, 0, version).unwrap(),
                     "decided" => {
-                        shell.add(present, 0, version).unwrap();
-                        present = shell.end(present, true, version).unwrap();
+                        fixture.add(current, 0, version).unwrap();
+                        current = fixture.end(current, true, version).unwrap();
                     }
-                    "committed" => present = shell.run(present, true, version),
-                    "aborted" => present = shell.run(present, false, version),
+                    "committed" => current = fixture.run(current, true, version),
+                    "aborted" => current = fixture.run(current, false, version),
                     _ => {}
                 }
-                let epoch = if place < 2 { present.epoch.0 } else { present.epoch.0 - 1 };
-                let result = shell.end(producer(present.id.0, epoch), place % 2 == 0, version);
-                assert_eq!(result.map(|_| ()), expected, "{state}, {place}, version {version}");
+                let epoch = if position < 2 { current.epoch.0 } else { current.epoch.0 - 1 };
+                let result = fixture.end(producer(current.id.0, epoch), position % 2 == 0, version);
+                assert_eq!(result.map(|_| ()), expected, "{state}, {position}, version {version}");
             }
         }
     }
@@ -197,101 +197,101 @@ fn end_is_answered_as_the_table_has_it() {
 
 #[test]
 fn producers_that_come_back_get_the_next_epoch_or_are_fenced() {
-    let mut shell = Shell::new();
-    let first = shell.init(None, NEW).unwrap();
-    assert_eq!(shell.init(None, NEW), Ok(producer(101, 1)));
-    assert_eq!(shell.init(Some(first), NEW), Err(ErrorCode::ProducerFenced));
-    let second = shell.init(Some(producer(101, 1)), NEW);
+    let mut fixture = Shell::new();
+    let first = fixture.init(None, NEW).unwrap();
+    assert_eq!(fixture.init(None, NEW), Ok(producer(101, 1)));
+    assert_eq!(fixture.init(Some(first), NEW), Err(ErrorCode::ProducerFenced));
+    let second = fixture.init(Some(producer(101, 1)), NEW);
     assert_eq!(second, Ok(producer(101, 2)));
-    assert_eq!(shell.init(Some(producer(101, 1)), NEW), second, "its answer was lost");
-    assert_eq!(shell.init(Some(producer(5, 2)), NEW), Err(ErrorCode::ProducerFenced));
+    assert_eq!(fixture.init(Some(producer(101, 1)), NEW), second, "a retry after a lost response");
+    assert_eq!(fixture.init(Some(producer(5, 2)), NEW), Err(ErrorCode::ProducerFenced));
 }
 
 #[test]
 fn successor_aborts_what_a_producer_left_and_nobody_else_can() {
     for level in [OLD, NEW] {
-        let mut shell = Shell::new();
-        let left = shell.init(None, level).unwrap();
-        let living = shell.init(None, level).unwrap();
-        shell.add(living, 0, level).unwrap();
-        assert_eq!(shell.init(Some(left), level), Err(ErrorCode::ProducerFenced));
-        assert_eq!(shell.state(), State::Ongoing);
-        assert_eq!(shell.init(None, level), Err(ErrorCode::ConcurrentTransactions));
-        assert_eq!(shell.init(None, level), Err(ErrorCode::ConcurrentTransactions));
-        let written = shell.mark();
+        let mut fixture = Shell::new();
+        let left = fixture.init(None, level).unwrap();
+        let living = fixture.init(None, level).unwrap();
+        fixture.add(living, 0, level).unwrap();
+        assert_eq!(fixture.init(Some(left), level), Err(ErrorCode::ProducerFenced));
+        assert_eq!(fixture.state(), State::Ongoing);
+        assert_eq!(fixture.init(None, level), Err(ErrorCode::ConcurrentTransactions));
+        assert_eq!(fixture.init(None, level), Err(ErrorCode::ConcurrentTransactions));
+        let written = fixture.mark();
         assert_eq!((written.len(), written[0].is_commit, written[0].epoch), (1, false, ProducerEpoch(2)));
-        assert_eq!(shell.add(living, 0, level), Err(ErrorCode::ProducerFenced));
-        assert_eq!(shell.init(None, level), Ok(producer(101, 3)));
+        assert_eq!(fixture.add(living, 0, level), Err(ErrorCode::ProducerFenced));
+        assert_eq!(fixture.init(None, level), Ok(producer(101, 3)));
     }
 }
 
 #[test]
 fn epochs_that_run_out_bring_another_producer() {
-    let mut shell = Shell::new();
-    shell.init(None, NEW).unwrap();
-    shell.machine.ids.get_mut("t").unwrap().epoch = ProducerEpoch(i16::MAX - 2);
-    let last = shell.run(producer(101, i16::MAX - 2), true, NEW);
+    let mut fixture = Shell::new();
+    fixture.init(None, NEW).unwrap();
+    fixture.machine.ids.get_mut("t").unwrap().epoch = ProducerEpoch(i16::MAX - 2);
+    let last = fixture.run(producer(101, i16::MAX - 2), true, NEW);
     assert_eq!(last, producer(101, i16::MAX - 1));
-    shell.add(last, 0, NEW).unwrap();
-    let next = shell.end(last, true, NEW).unwrap();
+    fixture.add(last, 0, NEW).unwrap();
+    let next = fixture.end(last, true, NEW).unwrap();
     assert_eq!((next.epoch, next.id == last.id), (ProducerEpoch(0), false));
-    assert_eq!(shell.machine.ids["t"].epoch, ProducerEpoch(i16::MAX), "the markers fence");
-    shell.load();
-    shell.mark();
-    assert_eq!(shell.end(last, true, NEW), Ok(next), "its answer was lost");
-    assert_eq!(shell.add(next, 0, NEW), Ok(()));
+    assert_eq!(fixture.machine.ids["t"].epoch, ProducerEpoch(i16::MAX), "the markers use the fencing epoch");
+    fixture.load();
+    fixture.mark();
+    assert_eq!(fixture.end(last, true, NEW), Ok(next), "a retry after a lost response");
+    assert_eq!(fixture.add(next, 0, NEW), Ok(()));
 }
 
 #[test]
 fn transaction_that_takes_too_long_is_aborted() {
-    let mut shell = Shell::new();
-    let first = shell.init(None, NEW).unwrap();
-    shell.add(first, 0, NEW).unwrap();
-    for (after_ms, is_late) in [(60_000, false), (60_001, true)] {
-        shell.now = NOW.plus_ms(after_ms);
-        let outcome = shell.machine.find_late(shell.now);
-        shell.take(outcome);
-        let expected = if is_late { vec![Effect::TimeOut("t".into(), first)] } else { Vec::new() };
-        assert_eq!(std::mem::take(&mut shell.effects), expected);
+    let mut fixture = Shell::new();
+    let first = fixture.init(None, NEW).unwrap();
+    fixture.add(first, 0, NEW).unwrap();
+    for (after_ms, is_timed_out) in [(60_000, false), (60_001, true)] {
+        fixture.now = NOW.plus_ms(after_ms);
+        let outcome = fixture.machine.find_late(fixture.now);
+        fixture.take(outcome);
+        let expected = if is_timed_out { vec![Effect::TimeOut("t".into(), first)] } else { Vec::new() };
+        assert_eq!(std::mem::take(&mut fixture.effects), expected);
     }
-    let fresh = shell.fresh();
+    let fresh = fixture.fresh();
     let time_out = TimeOut { id: "t".into(), producer: first, fresh, level: NEW };
-    shell.ask(time_out);
-    assert_eq!(shell.state(), State::PrepareAbort);
-    shell.mark();
-    assert_eq!(shell.end(first, true, NEW), Err(ErrorCode::InvalidTxnState));
-    assert_eq!(shell.init(Some(first), NEW).map(|_| ()), Ok(()), "it recovers");
+    fixture.ask(time_out);
+    assert_eq!(fixture.state(), State::PrepareAbort);
+    fixture.mark();
+    assert_eq!(fixture.end(first, true, NEW), Err(ErrorCode::InvalidTxnState));
+    assert_eq!(fixture.init(Some(first), NEW).map(|_| ()), Ok(()), "the producer recovers");
 }
 
 #[test]
 fn ids_that_nobody_uses_are_forgotten_and_open_ones_never() {
-    let mut shell = Shell::new();
-    let first = shell.init(None, NEW).unwrap();
-    shell.now = NOW.plus_ms(TransactionSettings::default().id_expiration_ms);
+    let mut fixture = Shell::new();
+    let first = fixture.init(None, NEW).unwrap();
+    fixture.now = NOW.plus_ms(TransactionSettings::default().id_expiration_ms);
     let mut busy = Shell::new();
     busy.init(None, NEW).unwrap();
     busy.add(first, 0, NEW).unwrap();
-    for (shell, left) in [(&mut shell, 0), (&mut busy, 1)] {
-        let outcome = shell.machine.expire(NOW.plus_ms(i64::from(i32::MAX)));
-        shell.take(outcome);
-        assert_eq!(shell.machine.ids.len(), left);
+    for (fixture, left) in [(&mut fixture, 0), (&mut busy, 1)] {
+        let outcome = fixture.machine.expire(NOW.plus_ms(i64::from(i32::MAX)));
+        fixture.take(outcome);
+        assert_eq!(fixture.machine.ids.len(), left);
     }
-    assert_eq!(shell.add(first, 0, NEW), Err(ErrorCode::InvalidProducerIdMapping));
+    assert_eq!(fixture.add(first, 0, NEW), Err(ErrorCode::InvalidProducerIdMapping));
 }
 
 #[test]
 fn expiry_pauses_when_the_log_rejects_its_tombstones() {
-    let mut shell = Shell::new();
-    shell.init(None, NEW).unwrap();
-    let unused = shell.machine.ids["t"].clone();
+    let mut fixture = Shell::new();
+    fixture.init(None, NEW).unwrap();
+    let unused = fixture.machine.ids["t"].clone();
     for number in 0..EXPIRED_PER_STEP_MAX {
-        shell.machine.ids.insert(format!("id-{number}").into(), unused.clone());
+        fixture.machine.ids.insert(format!("id-{number}").into(), unused.clone());
     }
     let now = NOW.plus_ms(TransactionSettings::default().id_expiration_ms);
     // No outcome is replayed. The first step looks for timed-out transactions.
-    let steps = [(); 2].map(|()| shell.machine.on_deadline(now).records.len());
+    let steps = [(); 2].map(|()| fixture.machine.on_deadline(now).records.len());
     assert_eq!(steps, [0, EXPIRED_PER_STEP_MAX]);
-    assert!(shell.machine.next_deadline() > Some(now));
+    assert!(fixture.machine.next_deadline() > Some(now));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use syn::{Attribute, Expr, GenericArgument, Ident, LitInt, LitStr, PathArguments
 
 use crate::versions::Versions;
 
-/// What stands in `#[message(..)]`.
+/// The arguments of `#[message(..)]`.
 pub(crate) struct Outermost {
     pub(crate) key: Option<LitInt>,
     pub(crate) response: Option<Type>,
@@ -42,21 +42,21 @@ impl Outermost {
     }
 }
 
-/// A field and what stands in `#[field(..)]`.
+/// A field and the arguments of its `#[field(..)]`.
 pub(crate) struct Field {
     pub(crate) name: Ident,
     pub(crate) versions: Versions,
-    /// The versions that allow null; `Some` exactly for an `Option`.
+    /// The versions that allow null. It is `Some` if and only if the field is an `Option`.
     pub(crate) nullable: Option<Versions>,
     pub(crate) default: Option<Expr>,
     pub(crate) tag: Option<LitInt>,
-    /// Written in the older form even where the message is flexible.
+    /// Whether the field uses the non-flexible encoding even in flexible versions of the message.
     pub(crate) inflexible: bool,
 }
 
 impl Field {
     pub(crate) fn parse(field: &syn::Field) -> syn::Result<Self> {
-        let name = field.ident.clone().ok_or(syn::Error::new_spanned(field, "a field has a name"))?;
+        let name = field.ident.clone().ok_or(syn::Error::new_spanned(field, "the field must have a name"))?;
         let mut parsed = Self {
             name,
             versions: Versions::ALL,
@@ -69,7 +69,7 @@ impl Field {
             attribute.parse_nested_meta(|meta| parsed.set(&meta))?;
         }
         if parsed.nullable.is_some() != is_option(&field.ty) {
-            return Err(syn::Error::new_spanned(field, "`nullable` and `Option` go together"));
+            return Err(syn::Error::new_spanned(field, "a field must be `nullable` if and only if it is an `Option`"));
         }
         Ok(parsed)
     }

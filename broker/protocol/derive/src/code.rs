@@ -1,18 +1,18 @@
-//! Prints the implementations.
+//! Generates the trait implementations.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;
 
 use crate::attributes::{Field, Outermost};
 
-/// `Default`, `Struct` and `Wire`.
+/// Generates `Default`, `Struct` and `Wire`.
 pub(crate) fn wire(name: &Ident, fields: &[Field]) -> TokenStream {
     let defaults = fields.iter().map(|field| {
         let (field_name, default) = (&field.name, default(field));
         quote!(#field_name: #default)
     });
     let (plain, mut tagged): (Vec<_>, Vec<_>) = fields.iter().partition(|field| field.tag.is_none());
-    // Tags leave in ascending order, whatever the order of declaration.
+    // Tags are written in ascending order, regardless of the order of declaration.
     tagged.sort_by_key(|field| field.tag.as_ref().and_then(|tag| tag.base10_parse::<u32>().ok()));
     let reads = plain.iter().map(|field| when(field, read_plain(field)));
     let writes = plain.iter().map(|field| when(field, write_plain(field)));
@@ -49,7 +49,7 @@ pub(crate) fn wire(name: &Ident, fields: &[Field]) -> TokenStream {
     }
 }
 
-/// `Message`, and `Request` or `Record` where there is a key.
+/// Generates `Message`, and also `Request` or `Record` if the message has a key.
 pub(crate) fn outermost(name: &Ident, outermost: &Outermost, fields: &[Field]) -> TokenStream {
     let Outermost { key, response, versions, flexible } = outermost;
     let (first, last) = (versions.first, versions.last.unwrap_or(versions.first));

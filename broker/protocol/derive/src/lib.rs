@@ -1,7 +1,7 @@
-//! The derive behind `#[derive(Message)]`: a struct with versioned fields becomes code that reads and writes it.
+//! Implements `#[derive(Message)]`, which generates the code that reads and writes a struct with versioned fields.
 //!
-//! The attributes are documented in `milena_protocol::wire`. The code that comes out is a list of calls into that module,
-//! one per field, so that three hundred messages stay cheap to compile.
+//! The attributes are documented in `milena_protocol::wire`. The generated code is one call into that module per field, so that
+//! about 300 messages compile quickly.
 
 use proc_macro::TokenStream;
 use quote::quote;
@@ -11,7 +11,8 @@ mod attributes;
 mod code;
 mod versions;
 
-/// Implements `Wire`, `Struct` and `Default`, and with a `#[message(..)]` attribute `Message` and `Request` or `Record`.
+/// Implements `Wire`, `Struct` and `Default`. With a `#[message(..)]` attribute, also implements `Message`, and `Request` or
+/// `Record`.
 #[proc_macro_derive(Message, attributes(message, field))]
 pub fn derive_message(input: TokenStream) -> TokenStream {
     let input = syn::parse_macro_input!(input as DeriveInput);
@@ -20,14 +21,14 @@ pub fn derive_message(input: TokenStream) -> TokenStream {
 
 fn derive(input: &DeriveInput) -> syn::Result<proc_macro2::TokenStream> {
     let Data::Struct(data) = &input.data else {
-        return Err(syn::Error::new_spanned(input, "a message is a struct"));
+        return Err(syn::Error::new_spanned(input, "a message must be a struct"));
     };
     let fields = match &data.fields {
         Fields::Named(named) => {
             named.named.iter().map(attributes::Field::parse).collect::<syn::Result<Vec<_>>>()?
         }
         Fields::Unit => Vec::new(),
-        Fields::Unnamed(_) => return Err(syn::Error::new_spanned(input, "a message has named fields")),
+        Fields::Unnamed(_) => return Err(syn::Error::new_spanned(input, "a message must have named fields")),
     };
     let wire = code::wire(&input.ident, &fields);
     let outermost = match attributes::Outermost::parse(&input.attrs)? {

@@ -1,10 +1,10 @@
-//! Version ranges as the schemas write them: `0+`, `3-7`, `2`.
+//! Version ranges in the syntax of Kafka's schemas: `0+`, `3-7`, `2`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::LitStr;
 
-/// A range of versions; no end means all later ones.
+/// A range of versions. Without `last`, it includes all later versions.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Versions {
     pub(crate) first: i16,
@@ -27,7 +27,7 @@ impl Versions {
         Ok(Self { first: number(first)?, last: Some(number(last)?) })
     }
 
-    /// A condition on the variable `version`, `None` where it always holds.
+    /// Returns a condition on the variable `version`, or `None` if the range includes all versions.
     pub(crate) fn condition(self) -> Option<TokenStream> {
         let first = self.first;
         match self.last {

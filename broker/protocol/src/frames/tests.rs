@@ -1,4 +1,4 @@
-//! Headers against bytes written by hand; all APIs against Kafka's own are in tests/golden.
+//! Tests headers against handwritten bytes. tests/golden compares all APIs with Kafka's own encoding.
 
 use super::*;
 use crate::messages::{
@@ -26,7 +26,7 @@ fn a_request_survives_its_frame_in_both_header_versions() {
 fn the_response_to_api_versions_has_the_oldest_header() {
     let request = parse_request(frame_of(3, &ApiVersionsRequest::default())).unwrap();
     let bytes = response_frame(&request, &ApiVersionsResponse::default()).into_bytes().unwrap();
-    // Size, correlation id, then at once the error code, an empty array, the throttle time and no tagged field.
+    // Size, correlation id, then directly the error code, an empty array, the throttle time and no tagged fields.
     assert_eq!(bytes.as_ref(), [0, 0, 0, 12, 0, 0, 0, 7, 0, 0, 1, 0, 0, 0, 0, 0]);
     let request = parse_request(frame_of(4, &HeartbeatRequest::default())).unwrap();
     let bytes = response_frame(&request, &HeartbeatResponse::default()).into_bytes().unwrap();

@@ -4,21 +4,21 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use uuid::Uuid;
 
-/// Longest string in bytes, in the older form and the flexible one: so do the messages of Apache Kafka have it.
+/// Maximum length of a string in bytes. As in Apache Kafka, it applies to both the flexible and the non-flexible encoding.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
-/// How many bytes of memory the collections of a message may take for each byte of its frame. Honest messages stay
-/// below: their smallest elements, one-letter strings, take 16.
+/// Maximum bytes of memory that a message's collections may use per byte of its frame. Legitimate messages stay within the limit:
+/// their smallest elements, one-character strings, use 16 bytes per byte.
 pub const DECODED_BYTES_PER_BYTE_MAX: usize = 16;
-/// Memory that the collections of a message may take however small its frame is.
+/// Memory that a message's collections may always use, regardless of the frame size.
 const DECODED_BYTES_FREE: usize = 1024 * 1024;
 
-/// Why bytes are not the message they should be.
+/// An error while decoding a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{reason} at byte {position}")]
 pub struct DecodeError {
-    /// Bytes of the frame that were read before.
+    /// The byte position in the frame at which decoding failed.
     pub position: usize,
-    /// What is wrong with the next ones.
+    /// The cause of the error.
     pub reason: DecodeReason,
 }
 
@@ -26,11 +26,11 @@ pub struct DecodeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeReason {
     /// A value is longer than the rest of the frame.
-    #[error("{wanted} bytes wanted, {left} left")]
+    #[error("{wanted} bytes needed, {left} left")]
     Truncated {
-        /// Bytes that the value takes.
+        /// The size of the value, in bytes.
         wanted: u64,
-        /// Bytes that the frame still has.
+        /// The bytes remaining in the frame.
         left: usize,
     },
     /// A varint has more bytes, or bits, than its type.
@@ -43,18 +43,18 @@ pub enum DecodeReason {
     #[error("string is not UTF-8")]
     Utf8,
     /// A string is longer than [`STRING_BYTES_MAX`].
-    #[error("string takes {0} bytes")]
+    #[error("string of {0} bytes is too long")]
     LongString(usize),
-    /// A tagged field is shorter or longer than it says.
-    #[error("tagged field ends elsewhere than its size says")]
+    /// A tagged field is shorter or longer than its declared size.
+    #[error("tagged field does not match its declared size")]
     TagSize,
     /// The collections of the message would take more than [`DECODED_BYTES_PER_BYTE_MAX`] allows.
     #[error("collections take too much memory")]
     Memory,
-    /// A message ended before its bytes did, where that is not allowed.
-    #[error("{0} bytes follow the end")]
+    /// Unexpected bytes follow the end of the message.
+    #[error("{0} trailing bytes after the message")]
     Trailing(usize),
-    /// The version is not one that the message has.
+    /// The message does not support this version.
     #[error("version {0} is unknown")]
     Version(i16),
     /// The frame type or message type is not known.
@@ -62,7 +62,7 @@ pub enum DecodeReason {
     Type(u32),
 }
 
-/// A cursor over one frame. Strings and byte fields come out as slices of it.
+/// A cursor over one frame. Strings and byte fields are returned as slices of the frame.
 #[derive(Debug, Clone)]
 pub struct Decoder {
     bytes: Bytes,
@@ -86,7 +86,7 @@ macro_rules! fixed {
 }
 
 impl Decoder {
-    /// Reads `bytes` from their start, in the older form until [`Decoder::set_flexible`] says otherwise.
+    /// Creates a decoder at the start of `bytes`. It uses the non-flexible encoding until [`Decoder::set_flexible`] is called.
     pub fn new(bytes: Bytes) -> Self {
         let memory_left =
             DECODED_BYTES_FREE.saturating_add(bytes.len().saturating_mul(DECODED_BYTES_PER_BYTE_MAX));
@@ -98,7 +98,7 @@ impl Decoder {
         self.flexible
     }
 
-    /// Switches between the two forms; yields the one before.
+    /// Selects the flexible or the non-flexible encoding. Returns the previous setting.
     pub fn set_flexible(&mut self, flexible: bool) -> bool {
         std::mem::replace(&mut self.flexible, flexible)
     }
@@ -118,7 +118,7 @@ impl Decoder {
         self.bytes.slice(self.position..self.end)
     }
 
-    /// An error if bytes are left.
+    /// Returns an error if unread bytes remain.
     pub fn finish(&self) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),
@@ -126,7 +126,7 @@ impl Decoder {
         }
     }
 
-    /// `reason` at the current position.
+    /// Returns an error with `reason` at the current position.
     pub fn error(&self, reason: DecodeReason) -> DecodeError {
         DecodeError { position: self.position, reason }
     }
@@ -141,7 +141,7 @@ impl Decoder {
         f64: f64;
     }
 
-    /// The next byte; everything but zero is true.
+    /// Reads one byte. Any non-zero value is true.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
@@ -210,19 +210,19 @@ impl Decoder {
         self.bytes_or_null(length)
     }
 
-    /// The number of elements of the next nullable array, whose elements take `element_bytes` of memory each.
+    /// Reads the element count of a nullable array, and charges `element_bytes` per element to the memory limit.
     pub fn count(&mut self, element_bytes: usize) -> Result<Option<usize>, DecodeError> {
         let length = if self.flexible { self.compact_length()? } else { self.i32()?.into() };
         let Some(count) = Self::length_or_null(length) else { return Ok(None) };
-        // Every element takes a byte at least, so a larger count is a lie before anything is reserved for it.
+        // Every element takes at least one byte, so a larger count can be rejected before memory is reserved.
         self.check(count)?;
         let memory = count.saturating_mul(element_bytes);
         self.memory_left = self.memory_left.checked_sub(memory).ok_or(self.error(DecodeReason::Memory))?;
         Ok(Some(count))
     }
 
-    /// Reads the tagged fields that end a struct: `read` takes the tags it knows and says `false` to the others,
-    /// which are skipped. Does nothing in the older form.
+    /// Reads the tagged fields at the end of a struct. `read` decodes known tags and returns `false` for unknown ones, which are
+    /// skipped. Does nothing in the non-flexible encoding.
     pub fn tagged_fields(
         &mut self,
         read: &mut dyn FnMut(&mut Self, u32) -> Result<bool, DecodeError>,
@@ -258,16 +258,16 @@ impl Decoder {
         }
     }
 
-    /// Every length below zero says null, as in Kafka, which reads a length as 32 bits.
+    /// Interprets a length as Kafka does: as a 32-bit integer, where any negative value means null.
     fn length_or_null(length: i64) -> Option<usize> {
         usize::try_from(length as i32).ok()
     }
 
-    fn check(&self, wanted: usize) -> Result<(), DecodeError> {
-        if wanted <= self.remaining() {
+    fn check(&self, needed: usize) -> Result<(), DecodeError> {
+        if needed <= self.remaining() {
             return Ok(());
         }
-        Err(self.error(DecodeReason::Truncated { wanted: wanted as u64, left: self.remaining() }))
+        Err(self.error(DecodeReason::Truncated { wanted: needed as u64, left: self.remaining() }))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {

@@ -16,7 +16,7 @@ const SPLICE_BYTES_MIN: usize = 1024;
 /// First size of an encoder's buffer, in bytes: most responses fit.
 const BUFFER_BYTES: usize = 256;
 
-/// Bytes of a file that are on their way to a socket.
+/// A byte range of a file, to be sent to a socket.
 #[derive(Debug, Clone)]
 pub struct FileSlice {
     /// The open file.
@@ -37,7 +37,7 @@ impl FileSlice {
     }
 }
 
-/// The same range of the same open file.
+/// Two slices are equal if they are the same range of the same open file.
 impl PartialEq for FileSlice {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.file, &other.file) && (self.position, self.len) == (other.position, other.len)
@@ -67,7 +67,7 @@ impl Segment {
         self.len() == 0
     }
 
-    /// The bytes, read from the file if need be.
+    /// Returns the bytes, reading them from the file if necessary.
     pub fn into_bytes(self) -> io::Result<Bytes> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),
@@ -92,11 +92,11 @@ impl From<FileSlice> for Segment {
 #[derive(Debug, Default)]
 pub struct Encoder {
     buffer: BytesMut,
-    /// What stands between the parts of the buffer, each with the buffer's length before it; ascending.
+    /// Segments to insert into the buffer, each with its position in the buffer. Sorted by position.
     splices: Vec<(usize, Segment)>,
     spliced_bytes: usize,
     flexible: bool,
-    /// Error codes that were written, with how often.
+    /// How many times each error code was written.
     errors: BTreeMap<i16, u32>,
 }
 
@@ -112,12 +112,12 @@ macro_rules! fixed {
 }
 
 impl Encoder {
-    /// An empty encoder of the older form.
+    /// Creates an empty encoder that uses the non-flexible encoding.
     pub fn new() -> Self {
         Self { buffer: BytesMut::with_capacity(BUFFER_BYTES), ..Self::default() }
     }
 
-    /// Writes an error code, and remembers it unless it is 0.
+    /// Writes an error code, and counts it unless it is 0.
     pub fn error_code(&mut self, code: i16) {
         if code != 0 {
             *self.errors.entry(code).or_default() += 1;
@@ -125,7 +125,7 @@ impl Encoder {
         self.i16(code);
     }
 
-    /// The errors that the message names, with how often.
+    /// Returns how many times each error code occurs in the message.
     pub fn errors(&self) -> &BTreeMap<i16, u32> {
         &self.errors
     }
@@ -135,7 +135,7 @@ impl Encoder {
         self.flexible
     }
 
-    /// Switches between the two forms; yields the one before.
+    /// Selects the flexible or the non-flexible encoding. Returns the previous setting.
     pub fn set_flexible(&mut self, flexible: bool) -> bool {
         std::mem::replace(&mut self.flexible, flexible)
     }
@@ -207,7 +207,8 @@ impl Encoder {
         self.buffer.put_u8(value as u8);
     }
 
-    /// Writes a nullable string. One that is longer than [`STRING_BYTES_MAX`] is cut at a character: nobody would read it.
+    /// Writes a nullable string. A string longer than [`STRING_BYTES_MAX`] is truncated at a character boundary, because decoders
+    /// would reject it.
     pub fn string(&mut self, value: Option<&str>) {
         let Some(value) = value else { return self.string_length(None) };
         let value = &value[..value.floor_char_boundary(STRING_BYTES_MAX)];
@@ -266,14 +267,14 @@ impl Encoder {
         }
     }
 
-    /// Ends a struct that has no tagged field to write. Does nothing in the older form.
+    /// Ends a struct that has no tagged fields. Does nothing in the non-flexible encoding.
     pub fn no_tagged_fields(&mut self) {
         if self.flexible {
             self.uvarint(0);
         }
     }
 
-    /// Writes one tagged field: tag, size, and what `write` writes.
+    /// Writes one tagged field: the tag, the size, and the output of `write`.
     pub fn tagged_field(&mut self, tag: u32, write: &mut dyn FnMut(&mut Self)) {
         self.uvarint(tag);
         let (start, before) = (self.buffer.len(), self.len());
@@ -281,7 +282,7 @@ impl Encoder {
         let size = u32::try_from(self.len() - before).unwrap_or(u32::MAX);
         let end = self.buffer.len();
         self.uvarint(size);
-        // The size stands before the field, but is known only after it.
+        // The size precedes the field but is only known after writing it, so rotate it to the front.
         let size_bytes = self.buffer.len() - end;
         self.buffer[start..].rotate_right(size_bytes);
         for (position, _) in self.splices.iter_mut().filter(|(position, _)| *position >= start) {
@@ -294,7 +295,7 @@ impl Encoder {
         self.buffer[position..position + 4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// The message as the pieces to write one after the other.
+    /// Returns the message as segments, in the order in which they must be written.
     pub fn into_segments(self) -> Vec<Segment> {
         let buffer = self.buffer.freeze();
         let mut segments = Vec::with_capacity(2 * self.splices.len() + 1);
@@ -312,7 +313,7 @@ impl Encoder {
         segments
     }
 
-    /// The message in one piece; file slices are read.
+    /// Returns the message as one buffer, reading any file slices.
     pub fn into_bytes(self) -> io::Result<Bytes> {
         if self.splices.is_empty() {
             return Ok(self.buffer.freeze());

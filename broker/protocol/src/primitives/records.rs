@@ -1,4 +1,4 @@
-//! The value of a `records` field: record batches that are passed on unread.
+//! The value of a `records` field: record batches that are passed through without parsing.
 
 use std::io;
 
@@ -35,7 +35,7 @@ impl Records {
         self.len() == 0
     }
 
-    /// The batches in one piece, without a copy where they are bytes already; files are read.
+    /// Returns the batches as one buffer, reading any file slices. `Records::Bytes` is returned without a copy.
     pub fn into_bytes(self) -> io::Result<Bytes> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),

@@ -1,4 +1,4 @@
-//! Primitives at their edges; whole messages are held against Kafka's bytes in tests/golden.
+//! Tests edge cases of the primitives. tests/golden compares whole messages with Kafka's bytes.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -112,7 +112,7 @@ fn a_compact_string_is_no_longer_than_one_of_the_older_form() {
     assert_eq!(read(STRING_BYTES_MAX + 1).unwrap_err().reason, DecodeReason::LongString(32_768));
 }
 
-/// A message with a tagged field, as a newer peer has it.
+/// A message with tagged fields, as defined by a newer peer.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0-1", flexible = "0+")]
 struct Newer {
@@ -125,7 +125,7 @@ struct Newer {
     late: i64,
 }
 
-/// The same, as an older peer has it.
+/// The same message, as defined by an older peer.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
 struct Older {

@@ -10,7 +10,7 @@ use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 /// A record to be written. The default is a null key, a null value and no header.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NewRecord<'a> {
-    /// When it happened.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
     /// `None` is null.
     pub key: Option<&'a [u8]>,
@@ -65,7 +65,7 @@ impl BatchBuilder {
         builder
     }
 
-    /// Stamps the epoch of the leader that writes the batch.
+    /// Sets the epoch of the leader that writes the batch.
     #[must_use]
     pub fn leader_epoch(mut self, epoch: LeaderEpoch) -> Self {
         self.leader_epoch = epoch;
@@ -86,7 +86,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Marks the batch as one of an idempotent producer.
+    /// Sets the producer id, epoch and base sequence of an idempotent producer.
     #[must_use]
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: i32) -> Self {
         self.producer = (id, epoch, base_sequence);
@@ -152,7 +152,7 @@ impl BatchBuilder {
     /// Builds the batch.
     ///
     /// # Panics
-    /// If the batch is larger than 2 GiB; callers bound what they push.
+    /// Panics if the batch is larger than 2 GiB. Callers must limit the batch size.
     pub fn build(self) -> RecordBatch {
         let block = match self.compression {
             Compression::None => self.records,
@@ -162,7 +162,7 @@ impl BatchBuilder {
         let header = BatchHeader {
             base_offset: self.base_offset,
             batch_length: i32::try_from(BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES + block.len())
-                .expect("callers bound what they push"),
+                .expect("callers keep the batch below 2 GiB"),
             leader_epoch: self.leader_epoch,
             crc: 0,
             attributes: Attributes(self.flags | self.compression as i16),

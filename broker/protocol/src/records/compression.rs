@@ -1,9 +1,10 @@
-//! The codecs of a records block, bounded: a block that claims or turns out to be larger than
-//! [`DECOMPRESSED_BYTES_MAX`] is an error, and memory grows with the bytes that really come out.
+//! The compression codecs of a records block. A block whose declared or actual size exceeds [`DECOMPRESSED_BYTES_MAX`] is an
+//! error, and memory grows only with the bytes that are actually decompressed.
 //!
-//! Snappy comes in two framings: xerial's (a 16 byte header, then blocks of a big-endian length and raw snappy), which
-//! the Java client and most others write, and one raw block. LZ4 is the standard frame format, of blocks that do not depend on
-//! each other: the Java client reads no others.
+//! Snappy has two framings. The Java client and most others write xerial framing: a 16-byte header, then blocks that each have a
+//! big-endian length and raw snappy data. The other framing is a single raw block. LZ4 uses the standard frame format with
+//! independent blocks, because the Java client supports only those.
+//!
 //! Source: the `compression` package of Apache Kafka's clients; snappy-java's stream header.
 
 use std::io::{self, BufRead, Cursor, Read, Write};
@@ -79,7 +80,7 @@ impl Compression {
         Ok(out.into())
     }
 
-    /// A reader over the decompressed block that holds a small buffer at a time. It has no limit of its own.
+    /// Returns a streaming reader over the decompressed block. The caller must enforce the size limit.
     pub(super) fn reader(self, block: Bytes) -> Result<Box<dyn BufRead + Send>, BatchError> {
         let block = Cursor::new(block);
         Ok(match self {
@@ -97,15 +98,14 @@ impl Compression {
         })
     }
 
-    /// Compresses a block with the codec's usual effort.
+    /// Compresses a block at the codec's default level.
     pub(super) fn compress(self, block: &[u8]) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
         self.encode(None, &mut &block[..], &mut out)?;
         Ok(out)
     }
 
-    /// Compresses all that `block` yields into `out`. `level` is the codec's own measure of effort; lz4 and snappy have
-    /// none here.
+    /// Compresses all of `block` into `out`. `level` is the codec's compression level, and is ignored for lz4 and snappy.
     pub(super) fn encode(
         self,
         level: Option<i32>,
@@ -141,13 +141,13 @@ impl Compression {
     }
 }
 
-/// The flags of an LZ4 frame that Kafka reads: version 1, independent blocks, no dictionary.
+/// Checks that an LZ4 frame has the flags that Kafka requires: version 1, independent blocks, no dictionary.
 fn check_lz4_flags(frame: &[u8]) -> io::Result<()> {
     const FLAGS_AT: usize = 4;
     let flags = *frame.get(FLAGS_AT).ok_or(io::ErrorKind::UnexpectedEof)?;
     let is_readable = flags >> 6 == 1 && flags & (1 << 5) != 0 && flags & 0b11 == 0;
     is_readable.then_some(()).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, "frame depends on more than its own blocks")
+        io::Error::new(io::ErrorKind::InvalidData, "frame must have version 1, independent blocks and no dictionary")
     })
 }
 
@@ -188,11 +188,11 @@ impl SnappyReader {
             self.rest = self.rest.slice(XERIAL_HEADER_BYTES..);
         }
         let Some(prefix) = self.rest.first_chunk::<4>() else {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "block length is cut off"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "block length is truncated"));
         };
         let length = u32::from_be_bytes(*prefix) as usize;
         if length > self.rest.len() - 4 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "block is cut off"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "block is truncated"));
         }
         let _ = self.rest.split_to(4);
         Ok(self.rest.split_to(length))
@@ -203,7 +203,7 @@ impl SnappyReader {
             let raw = self.next_raw()?;
             let length = snap::raw::decompress_len(&raw)?;
             if length > raw.len().saturating_mul(SNAPPY_RATIO_MAX).min(DECOMPRESSED_BYTES_MAX) {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "claimed size cannot be reached"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "declared size is too large for the block"));
             }
             self.block = Cursor::new(snap::raw::Decoder::new().decompress_vec(&raw)?);
         }

@@ -1,4 +1,4 @@
-//! Control records: what a batch with the control flag holds, told by its key.
+//! Control records: the records of a batch with the control flag. The key identifies the type.
 //!
 //! | offset | size | field of the key |
 //! |---|---|---|
@@ -9,7 +9,7 @@
 
 use super::Record;
 
-/// What a control record says. The value's layout depends on it.
+/// The type of a control record, which determines the layout of its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {
     /// A transaction was aborted.
@@ -56,7 +56,7 @@ impl ControlRecordType {
     }
 }
 
-/// The type of a record of a control batch; `None` for a type that does not exist (yet), which readers skip.
+/// Returns the type of a control record, or `None` for an unknown type, which readers skip.
 pub fn control_record_type(record: &Record) -> Option<ControlRecordType> {
     let key = record.key.as_ref()?.first_chunk::<4>()?;
     ControlRecordType::from_id(i16::from_be_bytes([key[2], key[3]]))

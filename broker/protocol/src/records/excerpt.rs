@@ -1,7 +1,8 @@
-//! Records with only the beginning of each long key, value and header, for programs that show records to people.
+//! Record excerpts for display: records in which each long key, value and header is truncated.
 //!
-//! An uncompressed batch in a file is read in place, and the rest of a long field is skipped: an excerpt of a record of 60 MB costs
-//! a few small reads. The checksum of such a batch is not verified. `record` has the layout.
+//! An uncompressed batch in a file is read in place, and the rest of a long field is skipped. An excerpt of a 60 MB record
+//! therefore costs only a few small reads. The checksum of such a batch is not verified. The `record` module documents the
+//! layout.
 
 use bytes::Bytes;
 
@@ -9,27 +10,27 @@ use super::record::{decode_unsigned, zigzag_decode};
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, RecordBatch};
 use crate::{FileSlice, Offset, Timestamp};
 
-/// Headers of a record that an excerpt has.
+/// Maximum number of headers in an excerpt.
 const HEADERS_MAX: usize = 10_000;
 const VARLONG_BYTES_MAX: usize = 10;
 
 /// A key, a value, or the name or value of a header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Field {
-    /// All of its bytes, or the first ones.
+    /// The field's bytes, possibly truncated.
     pub bytes: Bytes,
     /// Size of the whole field.
     pub size_bytes: usize,
 }
 
 impl Field {
-    /// Whether no byte is missing.
+    /// Returns whether the field is complete.
     pub fn is_whole(&self) -> bool {
         self.bytes.len() == self.size_bytes
     }
 }
 
-/// A record whose fields may be cut. `None` is null.
+/// A record whose fields may be truncated. `None` means null.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Excerpt {
     /// Absolute offset.
@@ -42,7 +43,7 @@ pub struct Excerpt {
     pub value: Option<Field>,
     /// Names and values of the first headers.
     pub headers: Vec<(Field, Option<Field>)>,
-    /// Number of all headers.
+    /// The total number of headers in the record.
     pub header_count: usize,
 }
 
@@ -54,7 +55,7 @@ pub struct Excerpts {
     field_bytes_max: usize,
     index: i32,
     position: usize,
-    /// Where the record ends that is being read; between records, where the batch ends.
+    /// The end of the current record while one is being read. Otherwise the end of the batch.
     end: usize,
 }
 
@@ -77,7 +78,7 @@ impl Source {
 }
 
 impl Excerpts {
-    /// The records of a batch in memory.
+    /// Iterates over the records of a batch in memory.
     ///
     /// # Errors
     /// If the batch cannot be decompressed.
@@ -88,7 +89,8 @@ impl Excerpts {
         Ok(Self { header, source: Source::Memory(block), field_bytes_max, index: 0, position: 0, end })
     }
 
-    /// The records of the first batch in `slice`; `None` if that batch is compressed, cut off or unreadable.
+    /// Iterates over the records of the first batch in `slice`. Returns `None` if that batch is compressed, truncated or
+    /// unreadable.
     pub fn in_file(slice: FileSlice, field_bytes_max: usize) -> Option<Self> {
         let available = usize::try_from(slice.len).ok()?;
         let source = Source::File(slice);
@@ -134,7 +136,7 @@ impl Excerpts {
         Some(zigzag_decode(raw))
     }
 
-    /// `Some(None)` is null.
+    /// Reads one field. `Some(None)` means null.
     fn field(&mut self) -> Option<Option<Field>> {
         let size_bytes = match self.number()? {
             -1 => return Some(None),
@@ -145,7 +147,7 @@ impl Excerpts {
         Some(Some(Field { bytes, size_bytes }))
     }
 
-    /// `length`, if that many bytes are left.
+    /// Returns `length` if at least that many bytes remain.
     fn fitting(&self, length: i64) -> Option<usize> {
         usize::try_from(length).ok().filter(|length| *length <= self.end - self.position)
     }
@@ -161,6 +163,6 @@ impl Iterator for Excerpts {
         }
         let record = self.record();
         self.index = if record.is_some() { index + 1 } else { self.header.count };
-        Some(record.ok_or(BatchError::Record { index, reason: "a field is cut off or unreadable" }))
+        Some(record.ok_or(BatchError::Record { index, reason: "a field is truncated or unreadable" }))
     }
 }

@@ -1,9 +1,9 @@
-//! Takes records out of a batch, as the compaction of a log does: what remains keeps its offset, timestamp and bytes.
+//! Removes records from a batch, for log compaction. The remaining records keep their offsets, timestamps and contents.
 //!
-//! Base offset, last offset, sequences, epoch and codec stay those of the batch, so that readers and producers see the
-//! same history with holes. A batch may be given a delete horizon (KIP-534): the moment from which the tombstones and
-//! transaction markers in it may go. It stands in place of the base timestamp, and the records' deltas count from it.
-//! A batch without any record keeps what its producer's next sequence is checked against.
+//! The batch keeps its base offset, last offset, sequences, epoch and codec, so consumers and producers only see gaps in the
+//! offsets. A batch may get a delete horizon (KIP-534): the time after which its tombstones and transaction markers may be
+//! removed. The horizon replaces the base timestamp, and the timestamp deltas of the records become relative to it. An empty
+//! batch keeps the fields that are needed to validate its producer's next sequence.
 
 use bytes::Bytes;
 
@@ -13,28 +13,28 @@ use super::{
 };
 use crate::ids::Timestamp;
 
-/// When a batch is given a delete horizon, if it has none yet.
+/// The delete horizon to set on a batch that has none yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteHorizon {
-    /// The moment, usually now and `delete.retention.ms`.
+    /// The horizon, usually the current time plus `delete.retention.ms`.
     pub at: Timestamp,
-    /// Even if no tombstone remains: the batch is a transaction marker that is needed no more.
+    /// Sets the horizon even if no tombstone remains. Used for transaction markers that are no longer needed.
     pub always: bool,
 }
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filtered {
-    /// Every record, and no horizon to set: the batch as it is.
+    /// The batch is unchanged: all records remain, and no horizon had to be set.
     Same,
-    /// Some records, or a new horizon.
+    /// Some records were removed, or a horizon was set.
     Changed(RecordBatch),
-    /// No record.
+    /// All records were removed.
     Empty,
 }
 
 impl RecordBatch {
-    /// Keeps the records for which `keep`. A batch that keeps a tombstone, or is given one, gets `horizon`.
+    /// Retains the records for which `keep` returns true. Sets `horizon` if a tombstone remains or `horizon.always` is set.
     ///
     /// # Errors
     /// As [`RecordBatch::records`].
@@ -45,29 +45,29 @@ impl RecordBatch {
     ) -> Result<Filtered, BatchError> {
         let header = self.header();
         let codec = header.attributes.compression()?;
-        let mut kept = Kept { has_tombstone: false, max_timestamp: Timestamp(-1), bodies: Vec::new() };
+        let mut retained = Kept { has_tombstone: false, max_timestamp: Timestamp(-1), bodies: Vec::new() };
         let mut block = codec.decompress(self.payload())?;
         for index in 0..header.count {
             let malformed = |reason| BatchError::Record { index, reason };
             let body = take_body(&mut block).ok_or(malformed("length is beyond the end of the batch"))?;
             let record = decode_record(header, &mut body.clone()).map_err(malformed)?;
             if keep(&record) {
-                kept.has_tombstone |= record.value.is_none();
-                kept.max_timestamp = kept.max_timestamp.max(record.timestamp);
-                kept.bodies.push(body);
+                retained.has_tombstone |= record.value.is_none();
+                retained.max_timestamp = retained.max_timestamp.max(record.timestamp);
+                retained.bodies.push(body);
             }
         }
-        if kept.bodies.is_empty() {
+        if retained.bodies.is_empty() {
             return Ok(Filtered::Empty);
         }
-        let wants_horizon = (horizon.always || kept.has_tombstone) && !header.attributes.has_delete_horizon();
-        if !wants_horizon && kept.bodies.len() == usize::try_from(header.count).unwrap_or(0) {
+        let needs_horizon = (horizon.always || retained.has_tombstone) && !header.attributes.has_delete_horizon();
+        if !needs_horizon && retained.bodies.len() == usize::try_from(header.count).unwrap_or(0) {
             return Ok(Filtered::Same);
         }
-        rebuild(header, codec, &kept, wants_horizon.then_some(horizon.at)).map(Filtered::Changed)
+        rebuild(header, codec, &retained, needs_horizon.then_some(horizon.at)).map(Filtered::Changed)
     }
 
-    /// The batch without its records: offsets, sequences and flags stay, so that its producer goes on after it.
+    /// Returns the batch without its records. Offsets, sequences and flags are preserved, so its producer can continue after it.
     pub fn emptied(&self) -> Self {
         let flags = Attributes::LOG_APPEND_TIME | Attributes::TRANSACTIONAL | Attributes::CONTROL;
         let header = self.header();
@@ -79,7 +79,7 @@ impl RecordBatch {
 struct Kept {
     has_tombstone: bool,
     max_timestamp: Timestamp,
-    /// Each record without its length.
+    /// The bytes of each record, without the length prefix.
     bodies: Vec<Bytes>,
 }
 
@@ -91,21 +91,21 @@ fn take_body(block: &mut Bytes) -> Option<Bytes> {
 fn rebuild(
     header: &BatchHeader,
     codec: Compression,
-    kept: &Kept,
+    retained: &Kept,
     horizon: Option<Timestamp>,
 ) -> Result<RecordBatch, BatchError> {
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
     let shift = header.base_timestamp.0.wrapping_sub(base_timestamp.0);
-    let mut block = Vec::with_capacity(kept.bodies.iter().map(|body| body.len() + 5).sum());
-    for (body, index) in kept.bodies.iter().zip(0..) {
+    let mut block = Vec::with_capacity(retained.bodies.iter().map(|body| body.len() + 5).sum());
+    for (body, index) in retained.bodies.iter().zip(0..) {
         write_shifted(&mut block, body, shift)
-            .ok_or(BatchError::Record { index, reason: "timestamp is cut off" })?;
+            .ok_or(BatchError::Record { index, reason: "timestamp is truncated" })?;
     }
     let block = codec.compress(&block).map_err(|error| codec.broken(&error))?;
     let flags = header.attributes.0 | if horizon.is_some() { Attributes::DELETE_HORIZON } else { 0 };
     let append_time = header.attributes.is_log_append_time();
-    let max_timestamp = if append_time { header.max_timestamp } else { kept.max_timestamp };
-    let count = i32::try_from(kept.bodies.len()).unwrap_or(i32::MAX);
+    let max_timestamp = if append_time { header.max_timestamp } else { retained.max_timestamp };
+    let count = i32::try_from(retained.bodies.len()).unwrap_or(i32::MAX);
     let attributes = Attributes(flags);
     Ok(RecordBatch::with_block(
         &BatchHeader { attributes, base_timestamp, max_timestamp, count, ..*header },
@@ -113,7 +113,7 @@ fn rebuild(
     ))
 }
 
-/// Writes a record whose timestamp delta grows by `shift`; nothing else of it changes.
+/// Writes a record with `shift` added to its timestamp delta, and all other fields unchanged.
 fn write_shifted(out: &mut Vec<u8>, body: &Bytes, shift: i64) -> Option<()> {
     let mut rest = body.clone();
     if rest.is_empty() {
@@ -129,10 +129,10 @@ fn write_shifted(out: &mut Vec<u8>, body: &Bytes, shift: i64) -> Option<()> {
 }
 
 impl RecordBatch {
-    /// The batch of this header over another records block; length and CRC are set.
+    /// Builds a batch from `header` and a new records block, and recomputes the length and the CRC.
     pub(super) fn with_block(header: &BatchHeader, block: &[u8]) -> Self {
         let length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES + block.len();
-        // A block that was filtered is hardly longer than the one it came from, which fitted.
+        // A filtered block is at most slightly longer than the original, whose length fitted.
         let batch_length = i32::try_from(length).unwrap_or(i32::MAX);
         Self::assemble(BatchHeader { batch_length, ..*header }, block)
     }
@@ -166,7 +166,7 @@ mod tests {
     fn records(batch: &RecordBatch) -> Vec<Record> {
         batch.check_crc().unwrap();
         let mut bytes = batch.bytes().clone();
-        assert_eq!(&RecordBatch::take(&mut bytes).unwrap(), batch, "the header says what the bytes do");
+        assert_eq!(&RecordBatch::take(&mut bytes).unwrap(), batch, "the header matches the bytes");
         batch.records().unwrap().map(Result::unwrap).collect()
     }
 
@@ -174,9 +174,9 @@ mod tests {
     fn records_that_stay_keep_offset_timestamp_and_headers() {
         for codec in CODECS {
             let batch = mk_batch(codec, &[]);
-            let kept = |record: &Record| [Offset(101), Offset(103)].contains(&record.offset);
-            let Filtered::Changed(filtered) = batch.filter(NEVER, kept).unwrap() else { panic!("{codec:?}") };
-            let expected: Vec<Record> = records(&batch).into_iter().filter(kept).collect();
+            let retained = |record: &Record| [Offset(101), Offset(103)].contains(&record.offset);
+            let Filtered::Changed(filtered) = batch.filter(NEVER, retained).unwrap() else { panic!("{codec:?}") };
+            let expected: Vec<Record> = records(&batch).into_iter().filter(retained).collect();
             assert_eq!(records(&filtered), expected);
             let header = filtered.header();
             assert_eq!((header.base_offset, header.last_offset()), (Offset(100), Offset(104)));
@@ -201,7 +201,7 @@ mod tests {
             };
             assert_eq!(marked.header().base_timestamp, Timestamp(9_000));
             assert!(marked.header().attributes.has_delete_horizon());
-            assert_eq!(records(&marked), records(&batch), "timestamps count from the horizon");
+            assert_eq!(records(&marked), records(&batch), "timestamps are relative to the horizon");
             let later = DeleteHorizon { at: Timestamp(20_000), always: true };
             assert_eq!(marked.filter(later, |_| true).unwrap(), Filtered::Same);
         }

@@ -1,25 +1,25 @@
-//! Puts the records of a batch into another codec, as a topic's `compression.type` prescribes.
+//! Converts a batch to another codec, as required by a topic's `compression.type`.
 //!
-//! The block streams from one codec to the other, so that neither what a small batch inflates to nor what becomes of it
-//! takes more memory than a batch of the topic may have. The records themselves stay byte for byte.
+//! The block is streamed from one codec to the other, so memory use stays within the topic's batch size limit even if a small
+//! batch decompresses to a huge size. The records themselves are unchanged.
 
 use std::io::{self, Write};
 
 use super::{Attributes, BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, RecordBatch};
 
-/// The codec of stored batches and its effort.
+/// The codec and compression level of stored batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TargetCompression {
     /// The codec.
     pub codec: Compression,
-    /// By the codec's own measure; `None` for its usual one. Only gzip and zstd have one.
+    /// The compression level, or `None` for the codec's default. Only gzip and zstd have levels.
     pub level: Option<i32>,
 }
 
-/// The batch in another codec, whatever it had before. Its records must have been validated.
+/// Returns the batch converted to the target codec. Its records must have been validated.
 ///
 /// # Errors
-/// `Compressed` as [`RecordBatch::records`]; `Oversized` where it would be larger than `bytes_max`.
+/// `Compressed` as in [`RecordBatch::records`]. `Oversized` if the result would be larger than `bytes_max`.
 pub(super) fn recompress(
     batch: &RecordBatch,
     target: TargetCompression,
@@ -40,7 +40,7 @@ pub(super) fn recompress(
     Ok(RecordBatch::with_block(&BatchHeader { attributes: Attributes(flags), ..*header }, &out.bytes))
 }
 
-/// Takes so many bytes and no more.
+/// A writer that fails when its size limit would be exceeded.
 struct Bounded {
     bytes: Vec<u8>,
     room: usize,

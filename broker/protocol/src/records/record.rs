@@ -27,18 +27,18 @@ pub struct Record {
     pub offset: Offset,
     /// The record's own timestamp, or the append time of the batch.
     pub timestamp: Timestamp,
-    /// `None` is null, not empty.
+    /// `None` means null, which differs from an empty key.
     pub key: Option<Bytes>,
     /// `None` is null: a tombstone in a compacted topic.
     pub value: Option<Bytes>,
-    /// In the order they were written.
+    /// The headers, in the order in which they were written.
     pub headers: Vec<RecordHeader>,
 }
 
 /// A header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// Never null.
+    /// The header's key, which is never null.
     pub key: ByteString,
     /// `None` is null.
     pub value: Option<Bytes>,
@@ -60,7 +60,7 @@ impl RecordIter {
     }
 
     fn next_record(&mut self) -> Result<Record, &'static str> {
-        let length = read_varint(&mut self.block).ok_or("length is cut off")?;
+        let length = read_varint(&mut self.block).ok_or("length is truncated")?;
         let length = usize::try_from(length).map_err(|_| "negative length")?;
         if length > self.block.len() {
             return Err("length is beyond the end of the batch");
@@ -98,13 +98,13 @@ impl Iterator for RecordIter {
 
 pub(super) fn decode_record(header: &BatchHeader, body: &mut Bytes) -> Result<Record, &'static str> {
     if body.is_empty() {
-        return Err("attributes are cut off");
+        return Err("attributes are truncated");
     }
     let _attributes = body.split_to(1);
-    let timestamp_delta = read_varlong(body).ok_or("timestamp is cut off")?;
-    let offset_delta = read_varint(body).ok_or("offset is cut off")?;
-    let key = read_nullable(body).ok_or("key is cut off")?;
-    let value = read_nullable(body).ok_or("value is cut off")?;
+    let timestamp_delta = read_varlong(body).ok_or("timestamp is truncated")?;
+    let offset_delta = read_varint(body).ok_or("offset is truncated")?;
+    let key = read_nullable(body).ok_or("key is truncated")?;
+    let value = read_nullable(body).ok_or("value is truncated")?;
     let headers = decode_headers(body)?;
     let timestamp = if header.attributes.is_log_append_time() {
         header.max_timestamp
@@ -116,7 +116,7 @@ pub(super) fn decode_record(header: &BatchHeader, body: &mut Bytes) -> Result<Re
 }
 
 fn decode_headers(body: &mut Bytes) -> Result<Vec<RecordHeader>, &'static str> {
-    let count = read_varint(body).ok_or("number of headers is cut off")?;
+    let count = read_varint(body).ok_or("number of headers is truncated")?;
     let count = usize::try_from(count).map_err(|_| "negative number of headers")?;
     // A header takes two bytes at least.
     if count > body.len() / 2 {
@@ -124,20 +124,20 @@ fn decode_headers(body: &mut Bytes) -> Result<Vec<RecordHeader>, &'static str> {
     }
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
-        let key = read_nullable(body).ok_or("header is cut off")?.ok_or("header key is null")?;
+        let key = read_nullable(body).ok_or("header is truncated")?.ok_or("header key is null")?;
         let key = ByteString::try_from(key.clone()).unwrap_or_else(|_| lossy(&key));
-        let value = read_nullable(body).ok_or("header is cut off")?;
+        let value = read_nullable(body).ok_or("header is truncated")?;
         headers.push(RecordHeader { key, value });
     }
     Ok(headers)
 }
 
-/// What is not UTF-8 reads as the replacement character: no producer is refused for it, so no reader may stop at it.
+/// Replaces invalid UTF-8 with the replacement character. Produce accepts such header keys, so readers must accept them too.
 fn lossy(key: &[u8]) -> ByteString {
     String::from_utf8_lossy(key).into_owned().into()
 }
 
-/// A length and that many bytes; `Some(None)` is null.
+/// Reads a length and that many bytes. `Some(None)` means null.
 fn read_nullable(body: &mut Bytes) -> Option<Option<Bytes>> {
     let length = read_varint(body)?;
     if length < 0 {
@@ -164,7 +164,7 @@ pub(super) fn zigzag_decode(raw: u64) -> i64 {
     (raw >> 1).cast_signed() ^ -(raw & 1).cast_signed()
 }
 
-/// An unsigned LEB128 of at most `size_max` bytes and its size.
+/// Decodes an unsigned LEB128 of at most `size_max` bytes. Returns its value and its size.
 pub(super) fn decode_unsigned(bytes: &[u8], size_max: usize) -> Option<(u64, usize)> {
     let mut value = 0_u64;
     for (index, byte) in bytes.iter().take(size_max).enumerate() {

@@ -1,24 +1,24 @@
-//! Walks the records of a block as a stream and skips their contents: what validation needs, in constant memory.
+//! Scans the records of a block for validation. It streams the block and skips the record contents, so it uses constant memory.
 //!
-//! Layout and limits are those of [`super::record`]; every byte is charged against the record's claimed length and
-//! against [`DECOMPRESSED_BYTES_MAX`] before it is skipped.
+//! The layout and limits are those of [`super::record`]. Before a byte is skipped, it is counted against the record's declared
+//! length and against [`DECOMPRESSED_BYTES_MAX`].
 //!
-//! A record that lies in the reader's buffer as a whole, as nearly all do, is judged there in one step ([`whole`]). One
-//! that is not, or is malformed, goes byte by byte, which also says what is wrong with it.
+//! Almost every record is completely in the reader's buffer and is checked there in one step ([`whole`]). Any other record, and
+//! any malformed one, is read byte by byte, which also identifies the error.
 
 use std::io::{self, BufRead};
 
 use super::record::{decode_unsigned, zigzag_decode};
 use super::{BatchError, Compression, DECOMPRESSED_BYTES_MAX};
 
-/// What the scan tells of one record.
+/// The fields of one record that validation needs.
 pub(super) struct Scanned {
     pub(super) index: i32,
     pub(super) timestamp_delta: i64,
     pub(super) has_key: bool,
 }
 
-/// Calls `see` with each of the `count` records of the block that `reader` yields.
+/// Calls `visit` for each of the `count` records that `reader` yields.
 ///
 /// # Errors
 /// `Record`, `Compressed`, `TooLarge`.
@@ -26,12 +26,12 @@ pub(super) fn scan<R: BufRead>(
     reader: R,
     count: i32,
     codec: Compression,
-    mut see: impl FnMut(&Scanned),
+    mut visit: impl FnMut(&Scanned),
 ) -> Result<(), BatchError> {
     let mut scanner = Scanner { reader, left: 0, total: 0 };
     for index in 0..count {
         let scanned = scanner.record(index).map_err(|error| error.of_record(index, codec))?;
-        see(&scanned);
+        visit(&scanned);
     }
     match scanner.reader.fill_buf() {
         Ok([]) => Ok(()),
@@ -40,8 +40,8 @@ pub(super) fn scan<R: BufRead>(
     }
 }
 
-/// The block ends in order, but too soon.
-const CUT_OFF: ScanError = ScanError::Malformed("record is cut off");
+/// The stream ended without an I/O error, but in the middle of a record.
+const CUT_OFF: ScanError = ScanError::Malformed("record is truncated");
 
 enum ScanError {
     Malformed(&'static str),
@@ -65,10 +65,10 @@ impl From<io::Error> for ScanError {
     }
 }
 
-/// Reads record frames off a stream and skips their contents.
+/// Reads records from a stream and skips their contents.
 struct Scanner<R> {
     reader: R,
-    /// Bytes left of the current record, or the allowance of its length field.
+    /// Bytes left in the current record. While the length field is read, the bytes that this field may still use.
     left: u64,
     /// Bytes read so far.
     total: u64,
@@ -92,7 +92,7 @@ impl<R: BufRead> Scanner<R> {
         self.skip(1)?;
         let timestamp_delta = self.varlong(10)?;
         if self.varint()? != i64::from(index) {
-            return Err(ScanError::Malformed("offset delta does not follow that of the record before"));
+            return Err(ScanError::Malformed("offset delta is not consecutive"));
         }
         let has_key = self.skip_nullable()?;
         self.skip_nullable()?;
@@ -117,14 +117,14 @@ impl<R: BufRead> Scanner<R> {
         Ok(())
     }
 
-    /// Skips a length and that many bytes; false for null.
+    /// Skips a length and that many bytes. Returns false for null.
     fn skip_nullable(&mut self) -> Result<bool, ScanError> {
         let length = self.varint()?;
         if length < 0 {
             return if length == -1 {
                 Ok(false)
             } else {
-                Err(ScanError::Malformed("negative length inside"))
+                Err(ScanError::Malformed("negative field length"))
             };
         }
         self.skip(length.cast_unsigned())?;
@@ -175,12 +175,12 @@ impl<R: BufRead> Scanner<R> {
     }
 }
 
-/// The record at the start of `buffer` and its size, if all of it is there and nothing is wrong with it.
+/// Returns the record at the start of `buffer` and its size, if the record is complete and valid.
 fn whole(buffer: &[u8], index: i32) -> Option<(Scanned, usize)> {
     let mut length = Body(buffer);
-    let claimed = usize::try_from(length.varint()?).ok()?;
-    let body = length.0.get(..claimed)?;
-    let size = buffer.len() - length.0.len() + claimed;
+    let declared = usize::try_from(length.varint()?).ok()?;
+    let body = length.0.get(..declared)?;
+    let size = buffer.len() - length.0.len() + declared;
     let mut body = Body(body.get(1..)?);
     let timestamp_delta = body.varlong(10)?;
     if body.varint()? != index {
@@ -196,7 +196,7 @@ fn whole(buffer: &[u8], index: i32) -> Option<(Scanned, usize)> {
     body.0.is_empty().then_some((Scanned { index, timestamp_delta, has_key }, size))
 }
 
-/// What is left of a record.
+/// The unread part of a record.
 struct Body<'a>(&'a [u8]);
 
 impl Body<'_> {

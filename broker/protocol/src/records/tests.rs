@@ -1,4 +1,4 @@
-//! Batches read back, refused and damaged: every codec, every rule, arbitrary bytes.
+//! Tests round trips, rejections and corrupt input, for every codec and validation rule.
 
 use proptest::prelude::*;
 
@@ -58,7 +58,7 @@ fn every_codec_gives_back_the_records() {
         assert_eq!(records[0].headers[1].value, None);
         assert_eq!(batch.header().max_timestamp, Timestamp(NOW.0 + 2));
         let valid = validate_produced(batch.bytes().clone(), &mk_rules(), NOW).unwrap();
-        assert_eq!(valid.batch(), &batch, "a good batch stays as it came");
+        assert_eq!(valid.batch(), &batch, "a valid batch is unchanged");
     }
 }
 
@@ -107,25 +107,25 @@ fn topic_codec_replaces_the_producers() {
 #[test]
 fn refusals_carry_kafkas_codes() {
     let batch = mk_batch(Compression::None, &["a", "b"]);
-    let refuse =
+    let rejection_code =
         |bytes: Bytes, rules: ValidationRules| validate_produced(bytes, &rules, NOW).unwrap_err().code;
     let two = [batch.bytes().clone(), batch.bytes().clone()].concat();
     let control = BatchBuilder::control(ControlRecordType::Commit, NOW, b"").build();
-    assert_eq!(refuse(Bytes::new(), mk_rules()), ErrorCode::InvalidRecord);
-    assert_eq!(refuse(batch.bytes().slice(..70), mk_rules()), ErrorCode::InvalidRecord);
-    assert_eq!(refuse(two.into(), mk_rules()), ErrorCode::InvalidRecord);
-    assert_eq!(refuse(with_byte(&batch, 16, 1, true), mk_rules()), ErrorCode::InvalidRecord);
-    assert_eq!(refuse(with_byte(&batch, 7, 1, true), mk_rules()), ErrorCode::InvalidRecord);
-    assert_eq!(refuse(with_byte(&batch, 60, 3, true), mk_rules()), ErrorCode::InvalidRecord);
-    assert_eq!(refuse(with_byte(&batch, 70, 0, false), mk_rules()), ErrorCode::CorruptMessage);
-    assert_eq!(refuse(with_byte(&batch, 22, 7, true), mk_rules()), ErrorCode::CorruptMessage);
-    assert_eq!(refuse(with_byte(&batch, 22, 4, true), mk_rules()), ErrorCode::CorruptMessage);
-    assert_eq!(refuse(control.bytes().clone(), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(Bytes::new(), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(batch.bytes().slice(..70), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(two.into(), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(with_byte(&batch, 16, 1, true), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(with_byte(&batch, 7, 1, true), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(with_byte(&batch, 60, 3, true), mk_rules()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(with_byte(&batch, 70, 0, false), mk_rules()), ErrorCode::CorruptMessage);
+    assert_eq!(rejection_code(with_byte(&batch, 22, 7, true), mk_rules()), ErrorCode::CorruptMessage);
+    assert_eq!(rejection_code(with_byte(&batch, 22, 4, true), mk_rules()), ErrorCode::CorruptMessage);
+    assert_eq!(rejection_code(control.bytes().clone(), mk_rules()), ErrorCode::InvalidRecord);
     let small = ValidationRules { batch_bytes_max: 70, ..mk_rules() };
-    assert_eq!(refuse(batch.bytes().clone(), small), ErrorCode::MessageTooLarge);
+    assert_eq!(rejection_code(batch.bytes().clone(), small), ErrorCode::MessageTooLarge);
     let old = ValidationRules { zstd_allowed: false, ..mk_rules() };
     let zstd = mk_batch(Compression::Zstd, &["a"]);
-    assert_eq!(refuse(zstd.bytes().clone(), old), ErrorCode::UnsupportedCompressionType);
+    assert_eq!(rejection_code(zstd.bytes().clone(), old), ErrorCode::UnsupportedCompressionType);
 }
 
 #[test]

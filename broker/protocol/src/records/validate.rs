@@ -1,13 +1,12 @@
-//! The checks a producer's batch passes before it may enter a log, in the order Apache Kafka makes them
+//! Validates a producer's batch before it is appended. The checks run in the same order as in Apache Kafka
 //! (`ProduceRequest.validateRecords`, `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`).
 //!
-//! Records are scanned, not materialized: a compressed block streams through a small buffer, so what a batch inflates
-//! to costs time up to [`DECOMPRESSED_BYTES_MAX`](super::DECOMPRESSED_BYTES_MAX) and no memory. The batch stays as the
-//! producer wrote it unless the topic stamps append time, prescribes another codec, or the header's maximum timestamp
-//! is not that of the records.
+//! Records are scanned, not materialized. A compressed block streams through a small buffer, so decompression costs time (up to
+//! [`DECOMPRESSED_BYTES_MAX`](super::DECOMPRESSED_BYTES_MAX) bytes) but no memory. The batch is stored unchanged, unless the
+//! topic uses log append time, the topic requires another codec, or the header's maximum timestamp does not match the records.
 //!
-//! Deliberate difference: offset deltas that do not count up from 0 are refused; `LogValidator` rewrites such a batch
-//! when it is compressed and stores it as it is otherwise.
+//! Deliberate difference: a batch whose offset deltas do not count up from 0 is rejected. `LogValidator` rewrites such a batch if
+//! it is compressed, and stores it unchanged otherwise.
 
 use bytes::Bytes;
 
@@ -17,67 +16,67 @@ use super::{BatchError, BatchHeader, Compression, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::ids::Timestamp;
 
-/// Rejected records that an answer names one by one; more are only counted.
+/// Maximum number of rejected records that a response lists individually. Further ones are only counted.
 const RECORD_ERRORS_MAX: usize = 16;
 
-/// What decides the timestamp of a record, `message.timestamp.type` with its limits.
+/// `message.timestamp.type` and its limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampRule {
-    /// The producer does, within a distance of the broker's clock in milliseconds.
+    /// The producer sets the timestamp, which must be within these distances of the broker's clock.
     CreateTime {
         /// `message.timestamp.before.max.ms`.
         before_max_ms: i64,
         /// `message.timestamp.after.max.ms`.
         after_max_ms: i64,
     },
-    /// The broker's clock does.
+    /// The broker sets the timestamp.
     LogAppendTime,
 }
 
-/// What the topic asks of a batch.
+/// The topic's requirements for a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidationRules {
     /// `message.timestamp.type` and its limits.
     pub timestamps: TimestampRule,
     /// The topic is compacted, so every record needs a key.
     pub compacted: bool,
-    /// `compression.type`; `None` is `producer`: keep what came.
+    /// `compression.type`. `None` means `producer`, which keeps the producer's codec.
     pub compression: Option<TargetCompression>,
     /// `max.message.bytes`.
     pub batch_bytes_max: usize,
-    /// Whether the request's version knows zstd (Produce 7, KIP-110).
+    /// Whether the request's version supports zstd (Produce 7, KIP-110).
     pub zstd_allowed: bool,
 }
 
-/// A batch that may be appended. Only this module and coordinators of the broker make one.
+/// A batch that may be appended. Only this module and the broker's coordinators create one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidBatch(RecordBatch);
 
 impl ValidBatch {
-    /// Vouches for a batch that the broker itself built.
+    /// Wraps a batch that the broker built itself, without validating it.
     pub fn trusted(batch: RecordBatch) -> Self {
         Self(batch)
     }
 
-    /// The batch, its offsets still relative to 0.
+    /// Returns the batch. Its offsets are still relative to 0.
     pub fn batch(&self) -> &RecordBatch {
         &self.0
     }
 }
 
-/// Why a batch is refused, as the Produce response says it.
+/// Why a batch was rejected, as reported in the Produce response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
     /// The error of the partition.
     pub code: ErrorCode,
-    /// For people.
+    /// A human-readable message.
     pub message: String,
-    /// Index and reason of records that are to blame (KIP-467).
+    /// The index and error message of each invalid record (KIP-467).
     pub records: Vec<(i32, String)>,
 }
 
 impl Rejection {
-    /// A refusal that blames no single record.
+    /// Creates a rejection without per-record errors.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), records: Vec::new() }
     }
@@ -98,7 +97,7 @@ impl From<BatchError> for Rejection {
     }
 }
 
-/// Judges the records of one partition of a Produce request: exactly one batch that keeps to `rules`.
+/// Validates the records of one partition in a Produce request. They must be exactly one batch that satisfies `rules`.
 ///
 /// # Errors
 /// `INVALID_RECORD`, `INVALID_TIMESTAMP`, `CORRUPT_MESSAGE`, `MESSAGE_TOO_LARGE`, `UNSUPPORTED_COMPRESSION_TYPE`.
@@ -126,7 +125,7 @@ pub fn validate_produced(
     adopt(batch, source, rules, (max_timestamp, now))
 }
 
-/// Judges how records are put into a request, not what is in them: Apache Kafka tells such a fault before others.
+/// Checks only the batch framing of a partition's records, not their contents. Apache Kafka reports these errors first.
 ///
 /// # Errors
 /// `INVALID_RECORD`, `CORRUPT_MESSAGE`, `UNSUPPORTED_COMPRESSION_TYPE`.
@@ -148,13 +147,13 @@ fn sole_batch(mut records: Bytes, zstd_allowed: bool) -> Result<(RecordBatch, Co
         return Err(Rejection::new(ErrorCode::UnsupportedCompressionType, message));
     }
     match RecordBatch::take(&mut records) {
-        // What is left of a batch at the end is ignored.
+        // A partial batch at the end is ignored.
         Err(BatchError::Truncated { .. }) => Ok((batch, source)),
         _ => Err(Rejection::invalid("partition with more than one record batch")),
     }
 }
 
-/// The header's own consistency, for a batch from a client.
+/// Checks that the header of a client's batch is consistent.
 fn check_claims(header: &BatchHeader) -> Result<(), Rejection> {
     if header.last_offset_delta < 0 || header.count <= 0 {
         let message =
@@ -179,7 +178,7 @@ fn check_claims(header: &BatchHeader) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Scans every record and yields the largest timestamp.
+/// Checks every record and returns the largest timestamp.
 fn check_records(
     batch: &RecordBatch,
     source: Compression,
@@ -187,7 +186,7 @@ fn check_records(
     now: Timestamp,
 ) -> Result<Timestamp, Rejection> {
     let header = batch.header();
-    let mut judge = Judge {
+    let mut validator = Judge {
         rules,
         now,
         header,
@@ -197,14 +196,14 @@ fn check_records(
         out_of_time: false,
     };
     if source == Compression::None {
-        scan(&batch.payload()[..], header.count, source, |record| judge.record(record))?;
+        scan(&batch.payload()[..], header.count, source, |record| validator.record(record))?;
     } else {
-        scan(source.reader(batch.payload())?, header.count, source, |record| judge.record(record))?;
+        scan(source.reader(batch.payload())?, header.count, source, |record| validator.record(record))?;
     }
-    judge.verdict()
+    validator.verdict()
 }
 
-/// Keeps the batch, or rewrites what the topic's rules change.
+/// Rewrites the batch's codec and timestamp if the topic's settings require it.
 fn adopt(
     batch: RecordBatch,
     source: Compression,
@@ -224,7 +223,7 @@ fn adopt(
     Ok(ValidBatch(batch.with_max_timestamp(expected, append_time)))
 }
 
-/// Collects what is wrong with the records of a batch.
+/// Validates the records of a batch and collects their errors.
 struct Judge<'a> {
     rules: &'a ValidationRules,
     now: Timestamp,
@@ -255,7 +254,7 @@ impl Judge<'_> {
         if let TimestampRule::CreateTime { before_max_ms, after_max_ms } = self.rules.timestamps
             && timestamp.0 != -1
         {
-            // A difference that overflows turns around, as in Kafka: such a timestamp is far in the future.
+            // An overflowing difference wraps around, as in Kafka, so such a timestamp counts as far in the future.
             let age_ms = self.now.0.wrapping_sub(timestamp.0);
             return (age_ms > before_max_ms || age_ms.wrapping_neg() > after_max_ms).then(|| {
                 let (from, to) =

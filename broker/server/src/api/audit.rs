@@ -1,8 +1,9 @@
-//! The audit log: who did what, one JSON object a line.
+//! The audit log: records the actions of principals, one JSON object per line.
 //!
-//! A line is about a login, a denial, a request that changes the cluster, or the use of a topic; the last once an hour for each
-//! principal, topic and operation. Each line is written by the broker that the client is connected to, except for denials of
-//! requests that only the active controller can judge: it writes those. Lines never hold a secret.
+//! A line records an authentication, a denial, a request that changes the cluster, or the use of a topic. Topic use is logged
+//! once an hour for each principal, topic and operation. The broker that the client is connected to writes the line. The
+//! exception is a request that only the active controller can authorize: the controller logs its denial. Lines never contain a
+//! secret.
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
@@ -14,7 +15,7 @@ use crate::request::RequestContext;
 
 mod changes;
 
-/// One line.
+/// One line of the audit log.
 #[derive(Debug, Default, Serialize)]
 struct Line<'a> {
     time: String,
@@ -30,13 +31,13 @@ struct Line<'a> {
     operation: Option<String>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     resources: &'a [String],
-    /// What denied it; absent where no rule allowed it.
+    /// The ACL that denied the operation. Absent if the operation was denied because no ACL allowed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
-    /// Why a login failed.
+    /// The reason why authentication failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
-    /// Of an answer; empty where everything was done.
+    /// The errors in the response. Empty if the whole request succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     errors: Option<Vec<&'static str>>,
 }
@@ -60,13 +61,13 @@ impl<'a> Line<'a> {
 }
 
 impl AuditLog {
-    /// A client has logged in, or `failure` says why not.
+    /// Logs an authentication attempt. `failure` is the reason if the attempt failed.
     pub(crate) fn login(&self, context: &RequestContext, principal: &str, failure: Option<&str>) {
         let event = if failure.is_some() { "login failed" } else { "login" };
         Line { reason: failure, ..Line::new(event, principal, context) }.write_to(self);
     }
 
-    /// A client may not do this.
+    /// Logs a denied operation.
     pub(crate) fn denied(
         &self,
         context: &RequestContext,
@@ -79,7 +80,7 @@ impl AuditLog {
             .write_to(self);
     }
 
-    /// A client reads or writes a topic.
+    /// Logs that a client reads or writes a topic, at most once an hour for each principal, topic and operation.
     pub(crate) fn used(
         &self,
         context: &RequestContext,
@@ -98,7 +99,7 @@ fn text(operation: Operation) -> String {
     format!("{operation:?}")
 }
 
-/// The names of the errors in an answer.
+/// Returns the names of the error codes in a response.
 fn names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
     errors.map(|code| ErrorCode::from(code).name()).collect()
 }

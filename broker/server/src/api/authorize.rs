@@ -1,11 +1,12 @@
-//! What each request needs to be allowed, and what becomes of it otherwise.
+//! Request authorization: the permissions that each API requires, and the response if they are missing.
 //!
-//! Every API of the protocol table says here what it needs ([`Guard`]); there is none without. What a client may not touch is
-//! taken out of its request before the handler sees it, and answered as refused. Permission is judged before existence, so that
-//! a topic that is hidden looks like one that is not there. Handlers whose topics depend on a session, a page or the metadata
-//! image (Fetch, ShareFetch, ShareAcknowledge, Metadata, DescribeTopicPartitions) check each topic themselves.
+//! Every API in the protocol table must implement [`Guard`]. A guard removes unauthorized resources from the request before the
+//! handler runs, and adds an authorization error for each of them to the response. Authorization is checked before existence, so
+//! a client cannot distinguish a hidden topic from a missing one. Handlers whose topics depend on a session, a page or the
+//! metadata image (Fetch, ShareFetch, ShareAcknowledge, Metadata, DescribeTopicPartitions) check each topic themselves.
 //!
-//! The controller judges what brokers forward, by the principal of the client. What this process asks of itself is allowed.
+//! The controller authorizes forwarded requests with the principal of the original client. Requests that this process sends to
+//! itself are always allowed.
 //!
 //! Source: `KafkaApis`, `ControllerApis` and `AuthHelper` of Apache Kafka 4.3.
 
@@ -30,10 +31,10 @@ pub(crate) mod tokens;
 mod topics;
 mod transactions;
 
-/// What a client may do.
+/// Checks the permissions of the client that sent a request.
 #[derive(Clone)]
 pub(crate) struct Access {
-    /// `None` where everything is allowed, and only the audit log wants to see it.
+    /// `None` if everything is allowed and the checks run only for the audit log.
     settings: Option<Arc<AccessSettings>>,
     image: Arc<MetadataImage>,
     principal: ByteString,
@@ -46,7 +47,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// `None` where everything is allowed, and no audit log wants to see it.
+    /// Returns `None` if everything is allowed and the request does not need to be audited.
     pub(crate) fn of(broker: &Broker, context: &RequestContext, request: &'static str) -> Option<Self> {
         let (settings, audit) = (&broker.config.access, &broker.config.audit);
         if context.session.is_own() || (settings.is_none() && !audit.is_on()) {
@@ -67,15 +68,15 @@ impl Access {
         })
     }
 
-    /// Whether the client may do this. A denial is logged.
+    /// Returns true if the client may perform the operation on the resource. Logs a denial.
     pub(crate) fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
-        let may = self.sees(operation, kind, name);
-        if !may {
+        let is_allowed = self.sees(operation, kind, name);
+        if !is_allowed {
             self.log_denial(operation, kind, name);
         } else if kind == Kind::Topic && matches!(operation, Operation::Read | Operation::Write) {
             self.audit.used(&self.context, &self.principal, (operation, name));
         }
-        may
+        is_allowed
     }
 
     fn log_denial(&self, operation: Operation, kind: Kind, name: &ByteString) {
@@ -89,11 +90,11 @@ impl Access {
         self.audit.denied(&self.context, &self.principal, denied, rule);
     }
 
-    /// The same without a word, for what is left out of an answer.
+    /// Like `authorize`, but logs nothing. Used to filter resources out of a response.
     pub(crate) fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
         let Some(settings) = &self.settings else { return true };
-        let who = (&self.principal, self.address);
-        match self.image.rules().judge(who, operation, (kind, name)) {
+        let client = (&self.principal, self.address);
+        match self.image.rules().judge(client, operation, (kind, name)) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
             Verdict::Unruled => settings.is_open_without_rules,
@@ -116,11 +117,11 @@ impl Access {
         self.may(operation, Kind::TransactionalId, id)
     }
 
-    /// Whether the client may do this to some topic.
+    /// Returns true if the client may perform the operation on at least one topic.
     fn may_any_topic(&self, operation: Operation) -> bool {
         let Some(settings) = &self.settings else { return true };
-        let who = (&self.principal, self.address);
-        self.image.rules().allows_any(who, operation, Kind::Topic) || settings.is_open_without_rules
+        let client = (&self.principal, self.address);
+        self.image.rules().allows_any(client, operation, Kind::Topic) || settings.is_open_without_rules
     }
 
     /// Checks an operation on a topic that is given by `id`, or by `name` if the id is nil.
@@ -147,25 +148,26 @@ impl Access {
         }
     }
 
-    /// Of the operations in a bit set, those that are allowed.
+    /// Returns the subset of the bit set `operations` that the client may perform on the resource.
     fn allowed(&self, operations: i32, kind: Kind, name: &ByteString) -> i32 {
         let bits = Operation::EVERY.iter().map(|operation| (1 << *operation as i32, *operation));
         let denied =
             bits.filter(|(bit, operation)| operations & bit != 0 && !self.sees(*operation, kind, name));
-        denied.fold(operations, |left, (bit, _)| left & !bit)
+        denied.fold(operations, |remaining, (bit, _)| remaining & !bit)
     }
 }
 
-/// Adds to an answer what was refused before.
+/// Updates the handler's response, for example to add errors for the rejected resources.
 pub(crate) type Finish<R> = Box<dyn FnOnce(&mut R) + Send>;
 
-/// What becomes of a request.
+/// The result of authorizing a request.
 pub(crate) enum Guarded<R> {
-    /// It goes on, with what is left of it.
+    /// The handler runs with the authorized part of the request.
     Go(Option<Finish<R>>),
-    /// It is refused as a whole.
+    /// The whole request is rejected with this response.
     Refused(R),
-    /// What is left of it goes on without an answer, and the connection ends for this reason.
+    /// The handler runs with the authorized part of the request. No response is sent, and the connection is closed with this
+    /// reason.
     Last(String),
 }
 
@@ -175,21 +177,21 @@ impl<R> Guarded<R> {
     }
 }
 
-/// What a request needs.
+/// The authorization check of a request type.
 pub(crate) trait Guard: Request {
     fn guard(&mut self, access: &Access) -> Guarded<Self::Response>;
 
-    /// Whether another node asks, which no quota holds back.
+    /// Returns true if the request comes from another node. Quotas do not apply to such requests.
     fn is_of_node(&self) -> bool {
         false
     }
 }
 
-/// Takes out what is not allowed.
-fn refused<T>(items: &mut Vec<T>, mut may: impl FnMut(&T) -> bool) -> Vec<T> {
-    let (allowed, refused) = std::mem::take(items).into_iter().partition(|item| may(item));
+/// Removes the items that are not allowed, and returns them.
+fn refused<T>(items: &mut Vec<T>, mut is_allowed: impl FnMut(&T) -> bool) -> Vec<T> {
+    let (allowed, denied) = std::mem::take(items).into_iter().partition(|item| is_allowed(item));
     *items = allowed;
-    refused
+    denied
 }
 
 /// Removes the items that fail `check`, and returns each with its error code.
@@ -209,15 +211,15 @@ const GROUP_REFUSED: i16 = ErrorCode::GroupAuthorizationFailed.code();
 const CLUSTER_REFUSED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
 const TRANSACTION_REFUSED: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
 
-/// What Kafka says of a refusal.
+/// Returns Kafka's error message for an authorization error code.
 fn message(code: i16) -> Option<ByteString> {
-    let what = match code {
+    let text = match code {
         TOPIC_REFUSED => "Topic authorization failed.",
         GROUP_REFUSED => "Group authorization failed.",
         CLUSTER_REFUSED => "Cluster authorization failed.",
         _ => "Transactional Id authorization failed.",
     };
-    Some(ByteString::from_static(what))
+    Some(ByteString::from_static(text))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The topics that come into being by themselves: internal ones in their own shape, others with the broker's defaults.
+//! Settings of automatically created topics. Internal topics have dedicated settings; other topics use the broker's defaults.
 
 use bytestring::ByteString;
 use milena_core::config::Properties;
@@ -6,7 +6,7 @@ use milena_core::config::broker::coordinators as keys;
 use milena_core::metadata::topic_name;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
-/// The topic that comes into being when a client looks `name` up; internal topics have a shape of their own.
+/// Returns the definition of the topic that is created automatically when a client looks up `name`.
 pub(crate) fn automatic(properties: &Properties, name: ByteString) -> CreatableTopic {
     let (partitions, replicas, segment_bytes) = match &*name {
         topic_name::CONSUMER_OFFSETS => (
@@ -37,20 +37,20 @@ pub(crate) fn automatic(properties: &Properties, name: ByteString) -> CreatableT
         name: ByteString::from_static(name),
         value: Some(value.into()),
     };
-    let is_of_transactions = &*name == topic_name::TRANSACTION_STATE;
-    let is_of_shares = &*name == topic_name::SHARE_GROUP_STATE;
-    let codec = if is_of_transactions { "uncompressed" } else { "producer" };
+    let is_transaction_state = &*name == topic_name::TRANSACTION_STATE;
+    let is_share_state = &*name == topic_name::SHARE_GROUP_STATE;
+    let codec = if is_transaction_state { "uncompressed" } else { "producer" };
     let mut configs = vec![
-        config("cleanup.policy", if is_of_shares { "delete" } else { "compact" }.to_owned()),
+        config("cleanup.policy", if is_share_state { "delete" } else { "compact" }.to_owned()),
         config("compression.type", codec.to_owned()),
         config("segment.bytes", properties.int(segment_bytes).to_string()),
     ];
-    if is_of_transactions {
+    if is_transaction_state {
         let replicas_min = properties.int(&keys::TRANSACTION_STATE_LOG_MIN_ISR);
         configs.push(config("min.insync.replicas", replicas_min.to_string()));
         configs.push(config("unclean.leader.election.enable", "false".to_owned()));
     }
-    if is_of_shares {
+    if is_share_state {
         let replicas_min = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR);
         configs.push(config("min.insync.replicas", replicas_min.to_string()));
         configs.push(config("retention.ms", "-1".to_owned()));

@@ -1,7 +1,8 @@
-//! The protocol table: which request goes to which handler, and what ApiVersions advertises.
+//! The protocol table: maps each request to its handler and lists the APIs that ApiVersions advertises.
 //!
-//! One line per API. A key or version outside the table closes the connection with one log line, as Apache Kafka does;
-//! only ApiVersions answers a version it does not know (KIP-511), because that is how clients find out.
+//! The table has one line per API. As in Apache Kafka, a key or version that is not in the table closes the connection with one
+//! log line. Only ApiVersions responds to an unknown version (KIP-511), because clients use it to discover the supported
+//! versions.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -24,10 +25,10 @@ use crate::request::{Answer, Close, Handler, Origin, RequestContext, Response, T
 /// Size of the header of a request, without the client id.
 const HEADER_BYTES: usize = 10;
 
-/// Requests that are no use of the broker yet.
+/// API keys of the SASL authentication requests, which do not count against quotas.
 const OF_LOGIN: [i16; 2] = [SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY];
 
-/// An API of the table.
+/// An entry of the protocol table.
 #[derive(Debug, Clone)]
 pub(crate) struct Advertised {
     pub(crate) key: i16,
@@ -36,23 +37,23 @@ pub(crate) struct Advertised {
     pub(crate) reach: Reach,
 }
 
-/// Listeners that serve an API: of brokers, of controllers, or both.
+/// The listeners that serve an API: broker listeners, controller listeners, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// Brokers' listeners.
+    /// Broker listeners.
     B,
-    /// Controllers' listeners.
+    /// Controller listeners.
     C,
-    /// Both; whoever is asked answers.
+    /// Both. The node that receives the request handles it.
     BC,
-    /// Both; only the active controller answers, to which brokers forward.
+    /// Both. Only the active controller handles the request; brokers forward it.
     A,
-    /// The same, but a broker has a say first: its handler forwards what is left.
+    /// Like `A`, but the broker's handler checks the request first and forwards the remaining part.
     F,
 }
 
 impl Reach {
-    /// Whether `listener` serves it.
+    /// Returns true if `listener` serves the API.
     pub(crate) fn includes(self, listener: &Listener) -> bool {
         match self {
             Self::B => !listener.is_controller,
@@ -61,13 +62,13 @@ impl Reach {
         }
     }
 
-    /// Whether brokers forward it.
+    /// Returns true if brokers forward the API to the active controller.
     fn is_forwarded(self) -> bool {
         matches!(self, Self::A | Self::F)
     }
 }
 
-/// An API of the table, with its handler.
+/// A request type of the protocol table, with its handler.
 trait Served: Guard + Request<Response: Send> + Send + Sync + 'static {
     const REACH: Reach;
 
@@ -78,30 +79,31 @@ trait Served: Guard + Request<Response: Send> + Send + Sync + 'static {
     ) -> impl Future<Output = Answer<Self::Response>> + Send;
 }
 
-/// The road of every request: decode, forward or judge and handle, throttle, encode.
+/// Processes a request: decodes it, forwards it or authorizes and handles it, applies quotas, and encodes the response.
 fn serve<R: Served>(
     broker: Arc<Broker>,
     context: RequestContext,
     frame: RequestFrame,
 ) -> Result<Response, Close> {
     let request: R = decode(&frame)?;
-    let changes = broker.config.audit.changes(&context, name::<R>(), &request);
+    let pending_audit = broker.config.audit.changes(&context, name::<R>(), &request);
     let is_exempt = R::REACH == Reach::C || OF_LOGIN.contains(&R::KEY) || request.is_of_node();
-    let answered = async move {
+    let processing = async move {
         let mut is_denied = false;
-        let mut answer = answer(&broker, &context, request, &mut is_denied).await?;
-        // Any client can send a request of a node. As in Kafka, a denied one counts against its quota.
+        let mut reply = answer(&broker, &context, request, &mut is_denied).await?;
+        // Any client can send an inter-node request. As in Kafka, such a request counts against the client's quota if it is
+        // denied.
         match is_exempt && !is_denied {
             true => broker.quotas.exempt(&context),
-            false => throttle::<R>(&broker, &context, &frame, &mut answer),
+            false => throttle::<R>(&broker, &context, &frame, &mut reply),
         }
-        respond(&frame, answer)
+        respond(&frame, reply)
     };
-    let Some(changes) = changes else { return Ok(Box::pin(answered)) };
+    let Some(pending_audit) = pending_audit else { return Ok(Box::pin(processing)) };
     Ok(Box::pin(async move {
-        let response = answered.await;
+        let response = processing.await;
         if let Ok(Some(response)) = &response {
-            changes.answered(response.errors().keys().copied());
+            pending_audit.answered(response.errors().keys().copied());
         }
         response
     }))
@@ -113,7 +115,7 @@ async fn answer<R: Served>(
     mut request: R,
     is_denied: &mut bool,
 ) -> Result<Answer<R::Response>, Close> {
-    // Where the active controller alone may answer, and is elsewhere, its answer is passed on.
+    // If only the active controller can handle the request and it runs on another node, return its response.
     let forwarded = match R::REACH {
         Reach::A => forward(broker, context, &request).await,
         _ => None,
@@ -121,8 +123,8 @@ async fn answer<R: Served>(
     if let Some(response) = forwarded {
         return Ok(Answer::Send(response));
     }
-    let guarded = Access::of(broker, context, name::<R>()).map(|access| request.guard(&access));
-    let finish = match guarded {
+    let guard_outcome = Access::of(broker, context, name::<R>()).map(|access| request.guard(&access));
+    let finish = match guard_outcome {
         None => None,
         Some(Guarded::Go(finish)) => finish,
         Some(Guarded::Refused(response)) => {
@@ -134,41 +136,41 @@ async fn answer<R: Served>(
             return Err(Close::because(reason));
         }
     };
-    let mut answer = R::handle(broker, context, request).await;
-    if let (Answer::Send(response), Some(finish)) = (&mut answer, finish) {
+    let mut reply = R::handle(broker, context, request).await;
+    if let (Answer::Send(response), Some(finish)) = (&mut reply, finish) {
         finish(response);
     }
-    Ok(answer)
+    Ok(reply)
 }
 
-/// Charges a request to the quotas of its client, who is told to wait where that is too much.
+/// Charges a request to the client's quotas, and sets the throttle time in the response if a quota is exceeded.
 fn throttle<R: Served>(
     broker: &Broker,
     context: &RequestContext,
     frame: &RequestFrame,
-    answer: &mut Answer<R::Response>,
+    reply: &mut Answer<R::Response>,
 ) {
-    let told = match answer {
+    let throttle_time_ms = match reply {
         Answer::Send(response) => response.throttle_time_ms(),
         Answer::Silent => None,
         Answer::Close(_) => return,
     };
-    if let (Reach::A, Some(pause_ms)) = (R::REACH, &told) {
+    if let (Reach::A, Some(pause_ms)) = (R::REACH, &throttle_time_ms) {
         broker.quotas.mutations_paused(context, **pause_ms);
     }
     let produced_bytes =
         (R::KEY == ProduceRequest::KEY).then(|| HEADER_BYTES + context.client_id.len() + frame.body.len());
-    broker.quotas.throttle(context, produced_bytes, told);
+    broker.quotas.throttle(context, produced_bytes, throttle_time_ms);
 }
 
-/// The name of an API, without the word `Request`.
+/// Returns the name of an API without the suffix `Request`.
 fn name<R: Request>() -> &'static str {
     R::NAME.trim_end_matches("Request")
 }
 
 macro_rules! apis {
     ($($request:ident, $versions:expr, $reach:ident => $module:ident;)*) => {
-        /// Every API of the table, by key.
+        /// Returns all APIs of the protocol table.
         pub(crate) fn advertised() -> Vec<Advertised> {
             vec![$(Advertised {
                 key: <messages::$request>::KEY,
@@ -178,7 +180,7 @@ macro_rules! apis {
             }),*]
         }
 
-        /// The newest version of an API that is served.
+        /// Returns the highest supported version of an API.
         pub(crate) fn newest(key: i16) -> i16 {
             match key {
                 $(<messages::$request>::KEY => *$versions.end(),)*
@@ -297,7 +299,7 @@ apis! {
     DeleteShareGroupOffsetsRequest, 0..=0, B => delete_share_group_offsets;
 }
 
-/// Whether brokers forward requests of `key` to the active controller.
+/// Returns true if brokers forward requests with this API key to the active controller.
 pub(crate) fn is_forwarded(key: i16) -> bool {
     advertised().iter().any(|api| api.key == key && api.reach.is_forwarded())
 }
@@ -312,11 +314,11 @@ impl Handler for Broker {
     }
 }
 
-/// Starts the handler of `frame`. The future does its ordered part in its first poll.
+/// Starts the handler for `frame`. Work that must happen in request order runs in the first poll of the returned future.
 pub(crate) fn dispatch(
     broker: &Arc<Broker>,
     origin: &Origin,
-    turn: Turn,
+    position: Turn,
     frame: RequestFrame,
 ) -> Result<Response, Close> {
     if frame.key == ApiVersionsRequest::KEY && !(0..=4).contains(&frame.version) {
@@ -325,12 +327,12 @@ pub(crate) fn dispatch(
         return Ok(Box::pin(std::future::ready(response)));
     }
     let client_id = frame.client_id.clone().unwrap_or_default();
-    start(broker.clone(), RequestContext::new(origin, (frame.version, client_id), turn), frame)
+    start(broker.clone(), RequestContext::new(origin, (frame.version, client_id), position), frame)
 }
 
-/// A message of a login that came without a request around it.
-pub(crate) fn bare_message(broker: &Arc<Broker>, origin: &Origin, turn: Turn, message: Bytes) -> Response {
-    let context = RequestContext::new(origin, (0, ByteString::new()), turn);
+/// Handles a raw SASL token, which the client sends without a Kafka request header.
+pub(crate) fn bare_message(broker: &Arc<Broker>, origin: &Origin, position: Turn, message: Bytes) -> Response {
+    let context = RequestContext::new(origin, (0, ByteString::new()), position);
     handlers::sasl_authenticate::handle_bare(broker.clone(), context, message)
 }
 
@@ -339,8 +341,8 @@ fn decode<R: Request>(frame: &RequestFrame) -> Result<R, Close> {
         .map_err(|error| Close::because(format!("{} version {}: {error}", R::NAME, frame.version)))
 }
 
-fn respond<R: Message>(frame: &RequestFrame, answer: Answer<R>) -> Result<Option<Encoder>, Close> {
-    match answer {
+fn respond<R: Message>(frame: &RequestFrame, reply: Answer<R>) -> Result<Option<Encoder>, Close> {
+    match reply {
         Answer::Send(response) => Ok(Some(frames::response_frame(frame, &response))),
         Answer::Silent => Ok(None),
         Answer::Close(reason) => Err(Close::because(reason)),
@@ -348,5 +350,5 @@ fn respond<R: Message>(frame: &RequestFrame, answer: Answer<R>) -> Result<Option
 }
 
 fn unsupported(frame: &RequestFrame) -> String {
-    format!("request of key {} version {} is not served on this listener", frame.key, frame.version)
+    format!("API key {} version {} is not supported on this listener", frame.key, frame.version)
 }

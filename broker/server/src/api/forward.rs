@@ -1,9 +1,9 @@
-//! Requests of clients that only the active controller may answer, on brokers that are not it (KIP-590).
+//! Forwards client requests that only the active controller can handle (KIP-590).
 //!
-//! The request goes on as it came, in an Envelope with the client's principal and address. Where no controller answers
-//! in time the request is handled here, which is NOT_CONTROLLER unless this process became the controller meanwhile.
-//! After an answer this broker catches up with the controller before it passes the answer on: a client never sees
-//! metadata that is older than what it was told of.
+//! The broker sends the unchanged request in an Envelope, with the client's principal and address. If no controller responds in
+//! time, the request is handled locally. The result is then NOT_CONTROLLER, unless this process has become the active controller
+//! in the meantime. Before the broker returns the controller's response, it catches up with the controller's metadata, so that
+//! the client never sees metadata that is older than the response.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::rpc::controller_channel::ToController;
 
-/// How long an answer waits for this broker to have seen what it tells of.
+/// Maximum time that a response waits for this broker to catch up with the controller's metadata.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
-/// The metadata log as a topic.
+/// Topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// The active controller's answer to a request that came in here; `None` where the controller of this process must
-/// answer, because it is active or because no other one does.
+/// Forwards a request and returns the active controller's response. Returns `None` if the local controller must handle the
+/// request, because it is active or because no other controller responds.
 pub(crate) async fn forward<R: Request>(
     broker: &Broker,
     context: &RequestContext,
@@ -38,21 +38,21 @@ pub(crate) async fn forward<R: Request>(
     if context.listener.is_controller || broker.quorum.leader().borrow().is_local {
         return None;
     }
-    let answer = send(broker, &envelope(context, request)?, R::NAME).await?;
-    let response = answer.response_data.filter(|_| answer.error_code == 0);
+    let envelope_response = send(broker, &envelope(context, request)?, R::NAME).await?;
+    let response = envelope_response.response_data.filter(|_| envelope_response.error_code == 0);
     let response = response.and_then(|bytes| frames::decode_response::<R>(bytes, context.version).ok());
     if response.is_none() {
-        let code = ErrorCode::from(answer.error_code);
-        tracing::warn!(%code, api = R::NAME, "the controller cannot read a forwarded request");
+        let code = ErrorCode::from(envelope_response.error_code);
+        tracing::warn!(%code, api = R::NAME, "forwarded request returned no valid response");
     }
-    // What the quorum says of itself is in no metadata.
+    // The quorum state is not part of the metadata, so DescribeQuorum does not need to wait.
     if R::KEY != DescribeQuorumRequest::KEY {
         await_metadata(broker, R::NAME).await;
     }
     response
 }
 
-/// As [`forward`], but in the name of this node: the controller judges its login, not that of a client.
+/// Like [`forward`], but the controller authorizes the request with this node's principal instead of a client's.
 pub(crate) async fn ask_as_node<R: ToController>(broker: &Broker, request: &R) -> Option<R::Response> {
     if broker.quorum.leader().borrow().is_local {
         return None;
@@ -63,21 +63,21 @@ pub(crate) async fn ask_as_node<R: ToController>(broker: &Broker, request: &R) -
 }
 
 async fn send<R: ToController>(broker: &Broker, request: &R, api: &str) -> Option<R::Response> {
-    let patience_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
-    let patience = Duration::from_millis(u64::try_from(patience_ms).unwrap_or_default());
-    let answer = broker.forwarding.send_within(request, patience).await;
-    answer.inspect_err(|error| tracing::warn!(%error, api, "no controller answers a forwarded request")).ok()
+    let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
+    let request_timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
+    let response = broker.forwarding.send_within(request, request_timeout).await;
+    response.inspect_err(|error| tracing::warn!(%error, api, "cannot forward request to the active controller")).ok()
 }
 
 async fn await_metadata(broker: &Broker, api: &str) {
     if timeout(CATCH_UP_PATIENCE, catch_up(broker)).await.is_err() {
-        tracing::warn!(api, "answering before this broker has seen the metadata of the answer");
+        tracing::warn!(api, "timed out waiting for metadata; responding anyway");
     }
 }
 
 fn envelope<R: Request>(context: &RequestContext, request: &R) -> Option<EnvelopeRequest> {
     let client_id = Some(context.client_id.clone());
-    // The answer is told apart by its envelope.
+    // The correlation id can be 0, because the Envelope identifies the response.
     let frame = frames::request_frame(0, client_id, context.version, request).into_bytes().ok()?;
     Some(EnvelopeRequest {
         request_data: frame.slice(size_of::<i32>()..),
@@ -101,14 +101,14 @@ fn address_bytes(address: IpAddr) -> Bytes {
     }
 }
 
-/// Resolves when this broker has acted on everything that is committed now.
+/// Waits until this broker has applied all metadata that is committed at the time of the call.
 async fn catch_up(broker: &Broker) {
     let partitions = vec![RequestPartitionData { partition_index: 0 }];
     let topics = vec![RequestTopicData { topic_name: METADATA_TOPIC.into(), partitions }];
-    let answer = broker.forwarding.ask_leader(&DescribeQuorumRequest { topics }).await;
-    let partition = match answer {
-        Ok(answer) => answer.topics.into_iter().flat_map(|topic| topic.partitions).next(),
-        Err(error) => return tracing::debug!(%error, "the end of the metadata is not known"),
+    let response = broker.forwarding.ask_leader(&DescribeQuorumRequest { topics }).await;
+    let partition = match response {
+        Ok(response) => response.topics.into_iter().flat_map(|topic| topic.partitions).next(),
+        Err(error) => return tracing::debug!(%error, "cannot get the high watermark of the metadata log"),
     };
     if let Some(partition) = partition.filter(|partition| partition.error_code == 0) {
         broker.quorum.applied(Offset(partition.high_watermark)).await;

@@ -1,7 +1,7 @@
-//! The handlers, one file per API. Each opens with its key, versions and behaviour.
+//! Request handlers, one file per API. Each file starts with the API's key, versions and behaviour.
 //!
-//! `handle(broker, context, request)` yields the response of the same API; error codes of `core` become wire codes here
-//! and in `quorum/wire`. What must happen in request order happens before the first await.
+//! `handle(broker, context, request)` returns the response. Error codes of `core` are converted to wire codes here and in
+//! `quorum/wire`. Work that must happen in request order runs before the first await.
 
 pub(crate) mod add_offsets_to_txn;
 pub(crate) mod add_partitions_to_txn;

@@ -1,13 +1,13 @@
-//! Whether there is access control, and who stands above it.
+//! Authorizer configuration: whether ACLs are enforced, and which principals are super users.
 
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
 
-/// The part of access control that is configured.
+/// The static authorization settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AccessSettings {
-    /// Principals above every rule, such as `User:admin`.
+    /// Principals to which ACLs do not apply, such as `User:admin`.
     pub(crate) super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub(crate) is_open_without_rules: bool,
@@ -15,11 +15,11 @@ pub(crate) struct AccessSettings {
 
 /// The authorizer of Apache Kafka.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// Those of its older versions, whose rules mean the same.
+/// The authorizers of older Kafka versions, whose ACLs have the same meaning.
 const FORMER: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 
-/// Reads `super.users`: semicolons part them, as names of certificates hold commas.
+/// Parses `super.users`. The separator is a semicolon, because certificate names contain commas.
 pub(super) fn super_users(text: &str) -> anyhow::Result<BTreeSet<String>> {
     let users = text.split(';').map(str::trim).filter(|user| !user.is_empty());
     users
@@ -31,15 +31,15 @@ pub(super) fn super_users(text: &str) -> anyhow::Result<BTreeSet<String>> {
         .collect()
 }
 
-/// Whether the authorizer of this name has rules to obey.
-pub(super) fn is_enabled(class: &str, is_open_without_rules: bool) -> anyhow::Result<bool> {
+/// Returns true if this authorizer class enables ACL enforcement.
+pub(super) fn is_enabled(class: &str, allow_if_no_acl: bool) -> anyhow::Result<bool> {
     if class.is_empty() || class == STANDARD || FORMER.contains(&class) {
         return Ok(!class.is_empty());
     }
     ensure!(
-        is_open_without_rules,
-        "authorizer.class.name={class} is a Java class, and there is none here: write {STANDARD}"
+        allow_if_no_acl,
+        "authorizer.class.name={class} is not supported because Milena cannot load Java classes: use {STANDARD}"
     );
-    tracing::warn!("the rules of the cluster are obeyed as by {STANDARD}, not as by {class}");
+    tracing::warn!("ACLs are enforced with the behaviour of {STANDARD} instead of {class}");
     Ok(true)
 }

@@ -1,13 +1,13 @@
-//! Logins and stores as Bitnami's images take them: users, passwords and the kind of store in variables of their own, the stores
-//! in a folder. `NAME_FILE` names a file that holds the value of `NAME`.
+//! SASL and TLS settings in the format of Bitnami's images. Users, passwords and the store type come from dedicated variables,
+//! and the stores from a fixed directory. `NAME_FILE` is the path of a file that holds the value of `NAME`.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `KAFKA_CLIENT_USERS`, `KAFKA_CLIENT_PASSWORDS` | users of every listener with a login, separated by commas, semicolons or blanks |
-//! | `KAFKA_INTER_BROKER_USER`, `_PASSWORD`; `KAFKA_CONTROLLER_USER`, `_PASSWORD` | by what nodes log in at each other |
+//! | `KAFKA_CLIENT_USERS`, `KAFKA_CLIENT_PASSWORDS` | users of every SASL listener, separated by commas, semicolons or spaces |
+//! | `KAFKA_INTER_BROKER_USER`, `_PASSWORD`; `KAFKA_CONTROLLER_USER`, `_PASSWORD` | credentials for connections between nodes |
 //! | `KAFKA_TLS_TYPE`, `KAFKA_CERTIFICATE_PASSWORD`, `KAFKA_TLS_TRUSTSTORE_FILE`, `KAFKA_TLS_CLIENT_AUTH` | key and trust store |
 //!
-//! What the ordinary variables set is left as it is. Source: `libkafka.sh` of the images.
+//! These variables never override keys that the standard variables set. Source: `libkafka.sh` of the images.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use anyhow::{Context as _, ensure};
 use super::environment::Environment;
 use super::source::CREATE_USERS;
 
-/// Variables, without `KAFKA_`, and their older names.
+/// Variable names without the `KAFKA_` prefix, each with its older name.
 const VARIABLES: [(&str, &str); 10] = [
     ("CLIENT_USERS", "BROKER_USER"),
     ("CLIENT_PASSWORDS", "BROKER_PASSWORD"),
@@ -30,19 +30,19 @@ const VARIABLES: [(&str, &str); 10] = [
     ("TLS_TRUSTSTORE_FILE", ""),
     ("TLS_CLIENT_AUTH", ""),
 ];
-/// Where the stores are mounted.
+/// The directories in which the key store and trust store are mounted.
 const FOLDERS: [&str; 2] = ["/opt/bitnami/kafka/config/certs", "/bitnami/kafka/config/certs"];
 const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
-/// The values of such variables, by name.
+/// The values of Bitnami variables, by name.
 pub(super) type Variables = BTreeMap<&'static str, String>;
 
-/// Takes a variable, if it is one of these.
+/// Stores the variable if it is a Bitnami variable, and returns whether it is one.
 pub(super) fn take(variables: &mut Variables, variable: &str, value: &str) -> anyhow::Result<bool> {
     let Some(name) = variable.strip_prefix("KAFKA_") else { return Ok(false) };
     let known = |name: &str| {
-        let is_it = |known: &&(&str, &str)| known.0 == name || (known.1 == name && !name.is_empty());
-        VARIABLES.iter().find(is_it).map(|known| known.0)
+        let is_match = |known: &&(&str, &str)| known.0 == name || (known.1 == name && !name.is_empty());
+        VARIABLES.iter().find(is_match).map(|known| known.0)
     };
     if let Some(name) = known(name) {
         variables.insert(name, value.to_owned());
@@ -54,7 +54,7 @@ pub(super) fn take(variables: &mut Variables, variable: &str, value: &str) -> an
     Ok(true)
 }
 
-/// Sets the keys that follow from these variables, once the listeners are settled.
+/// Sets the keys that are derived from the Bitnami variables. The listeners must already be final.
 pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<()> {
     let variables = std::mem::take(&mut environment.bitnami);
     if variables.is_empty() {
@@ -66,10 +66,10 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<()> {
         let names = names.filter(|name| protocols.contains(&&*protocol(environment, name)));
         names.map(ToOwned::to_owned).collect::<Vec<_>>()
     };
-    let (logins, has_tls) =
+    let (sasl_listeners, has_tls) =
         (secured(["SASL_PLAINTEXT", "SASL_SSL"]), !secured(["SSL", "SASL_SSL"]).is_empty());
-    if !logins.is_empty() {
-        add_logins(environment, &variables, &logins)?;
+    if !sasl_listeners.is_empty() {
+        add_logins(environment, &variables, &sasl_listeners)?;
     }
     if has_tls {
         add_stores(environment, &variables, &FOLDERS.map(Path::new))?;
@@ -77,7 +77,7 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The security protocol of a listener: what the map says, or the name itself.
+/// Returns a listener's security protocol from the protocol map. The default is the listener's name.
 fn protocol(environment: &Environment, listener: &str) -> String {
     let map = environment.value("listener.security.protocol.map").unwrap_or_default();
     let mut pairs = map.split(',').filter_map(|pair| pair.trim().split_once(':'));
@@ -98,14 +98,14 @@ fn add_logins(
     let (users, passwords) = (list("CLIENT_USERS"), list("CLIENT_PASSWORDS"));
     ensure!(
         users.len() == passwords.len(),
-        "KAFKA_CLIENT_USERS names {} users, KAFKA_CLIENT_PASSWORDS has {} passwords",
+        "KAFKA_CLIENT_USERS has {} users, KAFKA_CLIENT_PASSWORDS has {} passwords",
         users.len(),
         passwords.len()
     );
     let users: Vec<_> = users.into_iter().zip(passwords).collect();
-    let own = |user: &str, password: &str, usual: &str| {
+    let own = |user: &str, password: &str, default_user: &str| {
         let password = variables.get(password)?.clone();
-        Some((variables.get(user).map_or(usual, String::as_str).to_owned(), password))
+        Some((variables.get(user).map_or(default_user, String::as_str).to_owned(), password))
     };
     let between_brokers = own("INTER_BROKER_USER", "INTER_BROKER_PASSWORD", "user");
     let to_controllers = own("CONTROLLER_USER", "CONTROLLER_PASSWORD", "controller_user");
@@ -114,14 +114,14 @@ fn add_logins(
     let (controllers, brokers) =
         (text(environment, "controller.listener.names"), text(environment, "inter.broker.listener.name"));
     for listener in listeners {
-        let is_of_controllers = controllers.split(',').any(|name| name.trim() == listener);
-        let (own, mechanisms) = if is_of_controllers {
+        let is_controller = controllers.split(',').any(|name| name.trim() == listener);
+        let (own, mechanisms) = if is_controller {
             (&to_controllers, text(environment, "sasl.mechanism.controller.protocol"))
         } else {
             let own = if *listener == brokers { &between_brokers } else { &None };
             (own, text(environment, "sasl.enabled.mechanisms"))
         };
-        let clients = if is_of_controllers { &[][..] } else { &users };
+        let clients = if is_controller { &[][..] } else { &users };
         for mechanism in mechanisms.split(',').map(|name| name.trim().to_lowercase()) {
             let key = format!("listener.name.{}.{mechanism}.sasl.jaas.config", listener.to_lowercase());
             set_unless_there(environment, &key, &entry(&mechanism, own.as_ref(), clients));
@@ -135,7 +135,7 @@ fn add_logins(
     Ok(())
 }
 
-/// A JAAS entry with the login of this node and the users who may log in.
+/// Builds a JAAS entry with this node's credentials and the users that may authenticate.
 fn entry(mechanism: &str, own: Option<&(String, String)>, clients: &[(String, String)]) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let login =
@@ -149,12 +149,12 @@ fn entry(mechanism: &str, own: Option<&(String, String)>, clients: &[(String, St
     format!("org.apache.kafka.common.security.plain.PlainLoginModule required{login}{users};")
 }
 
-fn add_stores(environment: &mut Environment, variables: &Variables, folders: &[&Path]) -> anyhow::Result<()> {
+fn add_stores(environment: &mut Environment, variables: &Variables, dirs: &[&Path]) -> anyhow::Result<()> {
     let is_pem = variables.get("TLS_TYPE").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
     let (kind, extension) = if is_pem { ("PEM", "pem") } else { ("JKS", "jks") };
     let found = |name: &str| {
-        let mut places = folders.iter().map(|folder| folder.join(name));
-        places.find(|path| path.is_file()).map(|path| path.display().to_string())
+        let mut paths = dirs.iter().map(|dir| dir.join(name));
+        paths.find(|path| path.is_file()).map(|path| path.display().to_string())
     };
     let key_store = found(&format!("kafka.keystore.{extension}"));
     let trust_store = variables.get("TLS_TRUSTSTORE_FILE").filter(|path| !path.is_empty()).cloned();
@@ -199,7 +199,7 @@ mod tests {
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let mut environment = super::super::environment::read(variables)?;
         complete(&mut environment)?;
-        Ok(environment.keys.into_iter().map(|(key, given)| (key, given.value)).collect())
+        Ok(environment.keys.into_iter().map(|(key, setting_value)| (key, setting_value.value)).collect())
     }
 
     #[test]
@@ -248,14 +248,14 @@ mod tests {
 
     #[test]
     fn stores_are_found_in_their_folder() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for name in ["kafka.keystore.jks", "kafka.truststore.jks"] {
-            std::fs::write(folder.path().join(name), "").unwrap();
+            std::fs::write(dir.path().join(name), "").unwrap();
         }
         let mut environment = Environment::default();
         let variables = Variables::from([("CERTIFICATE_PASSWORD", "secret".to_owned())]);
-        add_stores(&mut environment, &variables, &[Path::new("/nowhere"), folder.path()]).unwrap();
-        let store = folder.path().join("kafka.keystore.jks").display().to_string();
+        add_stores(&mut environment, &variables, &[Path::new("/nowhere"), dir.path()]).unwrap();
+        let store = dir.path().join("kafka.keystore.jks").display().to_string();
         let expected = [
             ("ssl.keystore.location", &*store),
             ("ssl.keystore.password", "secret"),

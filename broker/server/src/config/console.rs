@@ -1,19 +1,21 @@
-//! The command line of the console.
+//! Command-line options of the console.
 
-/// Where the console is served, and what it may do.
+/// The console's address and permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct ConsoleSettings {
-    /// Address of the console, the web page of the cluster; empty for none [default: localhost:8080 for a broker without any
-    /// configuration, else none]
+    /// Address of the web console; empty disables it [default: localhost:8080 for a broker without any configuration, otherwise
+    /// disabled]
     #[arg(long = "console-listen", env = "MILENA_CONSOLE_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<String>,
-    /// The listener at which the console acts for its users [default: the first with logins, else an open one]
+    /// The listener that the console uses for its users' requests [default: the first listener with SASL, otherwise one without
+    /// authentication]
     #[arg(long = "console-listener", env = "MILENA_CONSOLE_LISTENER", value_name = "NAME")]
     pub listener: Option<String>,
-    /// Names, separated by commas, under which browsers may reach a console without logins, beside localhost and addresses.
+    /// Comma-separated host names that browsers may use for a console without authentication, in addition to localhost and IP
+    /// addresses.
     #[arg(long = "console-hosts", env = "MILENA_CONSOLE_HOSTS", value_name = "NAMES", value_delimiter = ',')]
     pub hosts: Vec<String>,
-    /// Lets a console without logins write records and change the cluster.
+    /// Allows a console without authentication to write records and change the cluster.
     #[arg(long = "console-writes", env = "MILENA_CONSOLE_WRITES", value_parser = clap::builder::BoolishValueParser::new())]
     pub writes: bool,
     /// A schema registry, from which the console gets the schemas of Avro and Protobuf records.

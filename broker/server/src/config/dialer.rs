@@ -1,4 +1,4 @@
-//! The ways to other nodes: every connection that this process dials gets its options here.
+//! Options for outgoing connections to other nodes. All such connections are configured here.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::config::Config;
 /// no setting of this node limits the batches in the leader's log. The buffer grows only with the bytes that arrive.
 pub(crate) const FETCH_RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Dials other nodes at `listener`, secured as that is: `options` with what `socket.connection.setup.timeout.ms` and
-/// `.max.ms` say. Where neither is set, the time of `options` holds for every dial.
+/// Returns a dialer that connects to `listener` on other nodes, with that listener's security settings. The connect timeout comes
+/// from `socket.connection.setup.timeout.ms` and `.max.ms`. If neither is set, every attempt uses the timeout in `options`.
 pub(crate) fn dialer(config: &Config, listener: &str, options: Options) -> Dialer {
     let properties = &config.properties;
     let options = Options { security: config.security.to(listener), ..options };
@@ -41,7 +41,7 @@ mod tests {
         assert_eq!(first(&[]), 2_000);
         assert_eq!(first(&["socket.connection.setup.timeout.ms=700"]), 700);
         let max = "socket.connection.setup.timeout.max.ms";
-        assert_eq!(first(&[&format!("{max}=9000")]), 9_000, "the default of the other is 10 s");
+        assert_eq!(first(&[&format!("{max}=9000")]), 9_000, "the default initial timeout is 10 s");
         assert_eq!(first(&[&format!("{max}=60000")]), 10_000);
     }
 }

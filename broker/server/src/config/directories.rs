@@ -1,7 +1,7 @@
-//! The directories of partitions and of the metadata log.
+//! Parses the log directories and the metadata log directory.
 //!
-//! A directory that is named twice, be it by another spelling or through a link, would be locked twice: equal names count
-//! once, as in Apache Kafka, other names of one directory are refused.
+//! A directory that is listed twice would be locked twice. As in Apache Kafka, identical names count as one. Different names for
+//! the same directory, such as another spelling or a symlink, are rejected.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -9,46 +9,46 @@ use anyhow::bail;
 use milena_core::config::Properties;
 use milena_core::config::broker::quorum;
 
-/// `log.dirs` or `log.dir`: at least one, each once.
+/// Parses `log.dirs` or `log.dir`. The result is not empty and has no duplicates.
 pub(super) fn of_logs(properties: &Properties) -> anyhow::Result<Vec<PathBuf>> {
     let key = properties.log_dirs_key();
     let mut directories: Vec<(&str, PathBuf)> = Vec::new();
     for name in properties.list(key) {
-        let place = place(Path::new(name));
-        match directories.iter().find(|(_, other)| *other == place) {
+        let resolved = place(Path::new(name));
+        match directories.iter().find(|(_, other)| *other == resolved) {
             Some((other, _)) if *other == name => {}
             Some((other, _)) => bail!(
                 "Invalid value {} for configuration {}: {other} and {name} are one directory, remove one of them",
                 properties.text(key).unwrap_or_default(),
                 key.name
             ),
-            None => directories.push((name, place)),
+            None => directories.push((name, resolved)),
         }
     }
     Ok(directories.into_iter().map(|(name, _)| PathBuf::from(name)).collect())
 }
 
-/// `metadata.log.dir`, under the name that it has among the directories of partitions where it is one of them.
+/// Returns `metadata.log.dir`. If it is one of the log directories, returns the name that it has in `log_dirs`.
 pub(super) fn of_metadata(properties: &Properties, log_dirs: &[PathBuf]) -> PathBuf {
     let Some(name) = properties.text(&quorum::METADATA_LOG_DIR).filter(|name| !name.is_empty()) else {
         return log_dirs[0].clone();
     };
-    let named = place(Path::new(name));
-    log_dirs.iter().find(|directory| place(directory) == named).cloned().unwrap_or_else(|| name.into())
+    let resolved = place(Path::new(name));
+    log_dirs.iter().find(|directory| place(directory) == resolved).cloned().unwrap_or_else(|| name.into())
 }
 
-/// The absolute path of a directory that may not exist yet, without links as far as it exists.
+/// Returns the absolute path of a directory that may not exist yet. Symlinks in the existing part of the path are resolved.
 fn place(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let existing = absolute.ancestors().find_map(|parent| Some((parent, parent.canonicalize().ok()?)));
-    let Some((parent, mut place)) = existing else { return absolute };
+    let Some((parent, mut resolved)) = existing else { return absolute };
     for component in absolute.strip_prefix(parent).into_iter().flat_map(Path::components) {
         match component {
-            Component::ParentDir => drop(place.pop()),
-            component => place.push(component),
+            Component::ParentDir => drop(resolved.pop()),
+            component => resolved.push(component),
         }
     }
-    place
+    resolved
 }
 
 #[cfg(test)]
@@ -63,23 +63,23 @@ mod tests {
 
     #[test]
     fn each_directory_is_named_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let real = folder.path().join("real");
+        let dir = tempfile::tempdir().unwrap();
+        let real = dir.path().join("real");
         std::fs::create_dir(&real).unwrap();
-        std::os::unix::fs::symlink(&real, folder.path().join("link")).unwrap();
-        let root = folder.path().display();
+        std::os::unix::fs::symlink(&real, dir.path().join("link")).unwrap();
+        let root = dir.path().display();
         let paths =
-            |names: &[&str]| Ok(names.iter().map(|name| folder.path().join(name)).collect::<Vec<_>>());
+            |names: &[&str]| Ok(names.iter().map(|name| dir.path().join(name)).collect::<Vec<_>>());
         assert_eq!(directories(&format!("{root}/a , {root}/b ")), paths(&["a", "b"]));
         assert_eq!(directories(&format!("{root}/a,{root}/a")), paths(&["a"]));
         for (one, other) in [("a", "a/"), ("a", "b/../a"), ("real", "link"), ("real/new", "link/./new")] {
-            let refused = directories(&format!("{root}/{one},{root}/{other}")).expect_err(other);
+            let error = directories(&format!("{root}/{one},{root}/{other}")).expect_err(other);
             assert!(
-                refused.contains(&format!("{root}/{one} and {root}/{other} are one directory")),
-                "{refused}"
+                error.contains(&format!("{root}/{one} and {root}/{other} are one directory")),
+                "{error}"
             );
         }
-        assert!(directories(&format!("{root}/a,")).expect_err("refused").contains("An entry is empty"));
+        assert!(directories(&format!("{root}/a,")).expect_err("an empty entry must be rejected").contains("An entry is empty"));
     }
 
     #[test]

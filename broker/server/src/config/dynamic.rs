@@ -1,16 +1,16 @@
-//! The broker's properties as they are now: the file, and over it what was set while the broker ran (KIP-226).
+//! The broker's current properties: the static configuration, overridden by dynamic configs (KIP-226).
 //!
-//! [`LiveProperties::apply`] is called once per new metadata image, before the image is shown to handlers, so that the
-//! answer to IncrementalAlterConfigs comes after the change has taken effect. Who works with a dynamic key either
+//! [`LiveProperties::apply`] is called once for each new metadata image, before handlers see the image. The response to
+//! IncrementalAlterConfigs is therefore sent after the change has taken effect. There are two ways to use a dynamic key:
 //!
-//! - reads it each time it is needed: `broker.live.current().int(&server::MAX_CONNECTIONS)`, for what is decided now and
-//!   then (a connection accepted, a turn of a background task begun), or
-//! - is told: `let mut changes = broker.live.subscribe();`, then `changes.changed().await` and
-//!   `changes.borrow_and_update()`, for what has to be resized or woken.
+//! - Read it on each use: `broker.live.current().int(&server::MAX_CONNECTIONS)`. This suits occasional decisions, such as
+//!   accepting a connection or starting an iteration of a background task.
+//! - Subscribe to changes: `let mut changes = broker.live.subscribe();`, then `changes.changed().await` and
+//!   `changes.borrow_and_update()`. This suits components that must be resized or woken.
 //!
-//! A value for one listener is `current().int_of_listener("EXTERNAL", &server::MAX_CONNECTIONS)`. Keys that are the
-//! defaults of topic keys need none of this: partitions get their whole `TopicConfig` anew. Nothing else in the process
-//! may keep the value of a dynamic key.
+//! To read the value for one listener, use `current().int_of_listener("EXTERNAL", &server::MAX_CONNECTIONS)`. Broker keys that
+//! are defaults for topic keys need no such handling, because partitions receive a complete new `TopicConfig`. No other code may
+//! cache the value of a dynamic key.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::Config;
 
-/// The way to the properties in effect; clones are the same.
+/// A handle to the effective properties. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct LiveProperties(Arc<Inner>);
 
@@ -33,24 +33,24 @@ struct Inner {
 }
 
 impl LiveProperties {
-    /// The properties in effect with `image`.
+    /// Computes the effective properties from `config` and the dynamic configs in `image`.
     pub(crate) fn new(config: &Config, image: &MetadataImage) -> Self {
         let (node_id, file) = (config.node_id, config.properties.clone());
         let (current, _) = watch::channel(Arc::new(effective(&file, node_id, image)));
         Self(Arc::new(Inner { node_id, file, current }))
     }
 
-    /// The properties in effect now. Cheap; a value is parsed anew each time it is read.
+    /// Returns the current properties. The call is cheap, but a value is parsed again each time it is read.
     pub(crate) fn current(&self) -> Arc<Properties> {
         self.0.current.borrow().clone()
     }
 
-    /// Sees the properties of now, and those of every change.
+    /// Returns a receiver for the current properties and all later changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Properties>> {
         self.0.current.subscribe()
     }
 
-    /// Takes over what `image` sets on this broker or on all brokers.
+    /// Applies the dynamic configs that `image` sets for this broker or for all brokers.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) {
         if !delta.broker_configs_changed() {
             return;
@@ -68,12 +68,12 @@ impl LiveProperties {
 }
 
 fn effective(file: &Properties, node_id: NodeId, image: &MetadataImage) -> Properties {
-    let of = |name: String| image.config(&ConfigResource::new(ResourceType::Broker, name));
-    let overlaid = file.overlaid(of(String::new()), of(node_id.0.to_string()));
+    let broker_config = |name: String| image.config(&ConfigResource::new(ResourceType::Broker, name));
+    let overlaid = file.overlaid(broker_config(String::new()), broker_config(node_id.0.to_string()));
     for ignored in overlaid.ignored {
         tracing::warn!(
             name = &*ignored.name,
-            "ignoring a value that was set while brokers ran, which kafka-configs.sh can delete: {}",
+            "ignoring a dynamic config (use kafka-configs.sh to delete it): {}",
             ignored.reason
         );
     }

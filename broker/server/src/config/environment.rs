@@ -1,20 +1,20 @@
-//! Which key an environment variable sets, by the rules of the public container images.
+//! Maps environment variables to configuration keys, following the conventions of the public container images.
 //!
 //! | variable | key |
 //! |---|---|
 //! | `KAFKA_LOG_RETENTION_MS` | `log.retention.ms`: `___` is `-`, `__` is `_`, `_` is `.` (Apache, Confluent) |
 //! | `KAFKA_CFG_LOG_RETENTION_MS` | `log.retention.ms`: `_` is `.` (Bitnami) |
 //! | `CLUSTER_ID`, `KAFKA_CLUSTER_ID`, `KAFKA_KRAFT_CLUSTER_ID` | the cluster id |
-//! | `MILENA_INITIAL_CONTROLLERS` | the first voters of a new quorum |
-//! | `MILENA_DEFAULT_LOG_DIRS` | the log directories where nothing else names any |
-//! | `KAFKA_SSL_KEYSTORE_FILENAME` and its like | `ssl.keystore.location`: see [`secrets`] |
-//! | `KAFKA_CLIENT_USERS` and its like | see [`bitnami`] |
-//! | `KAFKA_CREATE_TOPICS` | topics that the broker creates when it serves |
-//! | `KAFKA_CREATE_USERS` | users whose passwords a new cluster begins with |
+//! | `MILENA_INITIAL_CONTROLLERS` | the initial voters of a new quorum |
+//! | `MILENA_DEFAULT_LOG_DIRS` | the log directories if no other setting defines them |
+//! | `KAFKA_SSL_KEYSTORE_FILENAME` and similar | `ssl.keystore.location`: see [`secrets`] |
+//! | `KAFKA_CLIENT_USERS` and similar | see [`bitnami`] |
+//! | `KAFKA_CREATE_TOPICS` | topics that the broker creates when it starts serving |
+//! | `KAFKA_CREATE_USERS` | users that are created in a new cluster |
 //!
-//! Other variables that begin with `KAFKA_` are common: Kubernetes injects KAFKA_PORT, applications have their
-//! KAFKA_BOOTSTRAP_SERVERS. They are ignored with a warning, and those of Java ([`OF_JAVA`]) without one. A name that means a
-//! key and misses it, such as `KAFKA_NODEID` or `MILENA_LOG_DIRS`, is refused.
+//! Unrelated variables with the prefix `KAFKA_` are common: Kubernetes injects KAFKA_PORT, and applications use
+//! KAFKA_BOOTSTRAP_SERVERS. They are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) are ignored silently. A
+//! misspelled variable for a broker key, such as `KAFKA_NODEID` or `MILENA_LOG_DIRS`, is rejected.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ use super::source::{
 };
 use super::{bitnami, secrets};
 
-/// How variables begin that are meant for a JVM, for its logging and metrics, or for what Confluent adds; `KAFKA_` left out.
+/// Prefixes, after `KAFKA_`, of variables for the JVM, its logging and metrics, or Confluent's extensions.
 const OF_JAVA: [&str; 10] = [
     "CONFLUENT_",
     "DEBUG",
@@ -41,7 +41,7 @@ const OF_JAVA: [&str; 10] = [
     "ENABLE_KRAFT",
 ];
 
-/// Keys of older versions of Apache Kafka. `image` looks at some of them.
+/// Keys that existed in older versions of Apache Kafka. The `image` module uses some of them.
 const REMOVED: [&str; 16] = [
     "advertised.host.name",
     "advertised.port",
@@ -61,45 +61,45 @@ const REMOVED: [&str; 16] = [
     "zookeeper.ssl.client.enable",
 ];
 
-/// What a variable is to a broker.
+/// The meaning of an environment variable for the broker.
 #[derive(Debug, PartialEq, Eq)]
 enum Setting {
-    /// It sets this key.
+    /// The variable sets this key.
     Key(String),
-    /// It means this key, and is not how the key is set.
+    /// The variable is a misspelled form of this key.
     Misspelled(&'static str),
-    /// It is meant for a broker, and sets what Apache Kafka does not have, or no longer has.
+    /// The variable is meant for a broker, but its key does not exist in current Apache Kafka.
     Removed(String),
-    /// It has a name of ours and is for something else.
+    /// The variable has the prefix `KAFKA_` but is meant for another program.
     Foreign,
-    /// It has another name.
+    /// The variable is unrelated to the broker.
     Other,
 }
 
-/// A value and the variable that has it.
+/// A value and the name of the variable that set it.
 #[derive(Debug, Clone)]
 pub(super) struct Given {
     pub(super) variable: String,
     pub(super) value: String,
 }
 
-/// What an environment says, by key.
+/// The settings from environment variables, by key.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
     pub(super) keys: BTreeMap<String, Given>,
-    /// What is meant for a broker and no key of one.
+    /// Settings that are meant for a broker but are not valid broker keys.
     pub(super) removed: BTreeMap<String, Given>,
-    /// The file with logins that Java would read.
+    /// The path of the JAAS file in `KAFKA_OPTS`.
     pub(super) logins: Option<String>,
-    /// What Bitnami's images have variables of their own for.
+    /// The variables that are specific to Bitnami's images.
     pub(super) bitnami: bitnami::Variables,
 }
 
-/// What names that file among the options of a JVM.
+/// The JVM option that sets the path of the JAAS file.
 const LOGINS: &str = "-Djava.security.auth.login.config=";
 
 /// # Errors
-/// Two variables that set one key to different values, and names that miss a key.
+/// Fails if two variables set the same key to different values, or if a variable name is a misspelled key.
 pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<Environment> {
     let mut environment = Environment::default();
     for (variable, value) in variables {
@@ -119,11 +119,11 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
         }
         match setting(&variable) {
             Setting::Key(name) => {
-                let given = Given { variable: variable.clone(), value: value.clone() };
-                if let Some(former) =
-                    environment.keys.insert(name, given).filter(|former| former.value != value)
+                let setting_value = Given { variable: variable.clone(), value: value.clone() };
+                if let Some(previous) =
+                    environment.keys.insert(name, setting_value).filter(|previous| previous.value != value)
                 {
-                    let other = former.variable;
+                    let other = previous.variable;
                     bail!("{other} and {variable} set the same key to different values: remove one of them");
                 }
             }
@@ -135,7 +135,7 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
             }
             Setting::Removed(name) => drop(environment.removed.insert(name, Given { variable, value })),
             Setting::Foreign => {
-                tracing::warn!(variable, "ignoring an environment variable that is no broker key")
+                tracing::warn!(variable, "ignoring an environment variable that is not a broker key")
             }
             Setting::Other => {}
         }
@@ -145,19 +145,19 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
 
 impl Environment {
     pub(super) fn value(&self, key: &str) -> Option<&str> {
-        self.keys.get(key).map(|given| given.value.as_str())
+        self.keys.get(key).map(|setting_value| setting_value.value.as_str())
     }
 
-    /// Sets what follows from other variables.
+    /// Sets a key whose value is derived from other variables.
     pub(super) fn set(&mut self, key: &str, value: &str) {
-        let variable = format!("{key}, as the other variables have it");
+        let variable = format!("{key}, derived from other variables");
         self.keys.insert(key.to_owned(), Given { variable, value: value.to_owned() });
     }
 
-    /// Names what is ignored.
+    /// Logs a warning for each ignored variable.
     pub(super) fn warn(&self) {
         for (name, Given { variable, .. }) in &self.removed {
-            tracing::warn!("ignoring the environment variable {variable}: {name} is no broker key");
+            tracing::warn!("ignoring the environment variable {variable}: {name} is not a broker key");
         }
     }
 }
@@ -174,11 +174,11 @@ fn setting(variable: &str) -> Setting {
         return if is_key(&name) { Setting::Key(name) } else { Setting::Removed(name) };
     }
     if let Some(name) = variable.strip_prefix("KAFKA_") {
-        let is_of_java = OF_JAVA.iter().any(|start| name.starts_with(start));
+        let is_java_variable = OF_JAVA.iter().any(|start| name.starts_with(start));
         let name = dotted(name);
         return match () {
             () if is_key(&name) => Setting::Key(name),
-            () if is_of_java => Setting::Other,
+            () if is_java_variable => Setting::Other,
             () if REMOVED.contains(&&*name) => Setting::Removed(name),
             () => meant(&name).map_or(Setting::Foreign, Setting::Misspelled),
         };
@@ -197,15 +197,15 @@ fn is_key(name: &str) -> bool {
         || unsupported::is_security(name)
 }
 
-/// The key that has the same letters with other separators: `nodeid` for `node.id`.
+/// Returns the key that differs from `name` only in its separators, such as `node.id` for `nodeid`.
 fn meant(name: &str) -> Option<&'static str> {
     let letters = |name: &str| name.replace(['.', '-', '_'], "");
-    let wanted = letters(name);
-    broker::keys().map(|key| key.name).find(|key| letters(key) == wanted)
+    let normalized = letters(name);
+    broker::keys().map(|key| key.name).find(|key| letters(key) == normalized)
 }
 
 fn dotted(name: &str) -> String {
-    // The longest runs first; control characters stand in for what is replaced already.
+    // Replace the longest runs of underscores first. Control characters are placeholders for the replaced runs.
     let name = name.to_lowercase().replace("___", "\u{1}").replace("__", "\u{2}");
     name.replace('_', ".").replace('\u{1}', "-").replace('\u{2}', "_")
 }

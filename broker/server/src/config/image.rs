@@ -1,23 +1,23 @@
-//! What the environments of container images leave to the image. Apache Kafka's, Confluent's, Bitnami's and others complete the
-//! variables that people set before they start the broker; here the broker does it.
+//! Derives missing settings in a container environment. The images of Apache Kafka, Confluent, Bitnami and others complete the
+//! user's variables before they start the broker. In Milena, the broker does this itself.
 //!
-//! | there is | and no | so there is |
+//! | set | not set | derived |
 //! |---|---|---|
-//! | `advertised.host.name`, `advertised.port` | `advertised.listeners` | a PLAINTEXT listener there |
-//! | `advertised.listeners` | `listeners` | the same, on every interface |
-//! | | `process.roles`, voters | a broker with a quorum of its own, whose controller listens on this machine alone |
+//! | `advertised.host.name`, `advertised.port` | `advertised.listeners` | a PLAINTEXT listener with that address |
+//! | `advertised.listeners` | `listeners` | the same listeners, bound to all interfaces |
+//! | | `process.roles`, voters | a single-node quorum whose controller listens only on localhost |
 //!
-//! A `zookeeper.connect` is dropped. Brokers that were to find each other by ZooKeeper cannot, and several that look like one
-//! cluster and are not would be worse than none: an id above 1 without `process.roles` is refused.
+//! `zookeeper.connect` is ignored, so brokers cannot find each other through ZooKeeper. They would form separate clusters that
+//! look like one. To prevent this, an id above 1 without `process.roles` is rejected.
 
 use anyhow::{bail, ensure};
 
 use super::environment::{Environment, Given};
 
-/// Ports of the controller, the first one that no other listener has.
+/// Candidate ports for the controller. The first port that no other listener uses is chosen.
 const CONTROLLER_PORTS: [u16; 4] = [9093, 29093, 39093, 49093];
 
-/// Completes an environment that is the whole configuration. Whether it describes a broker without others.
+/// Derives missing settings if the environment is the only configuration source. Returns true for a standalone broker.
 pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     advertise_host(environment);
     let has = |environment: &Environment, key: &str| environment.keys.contains_key(key);
@@ -33,7 +33,7 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     }
     settle_id(environment)?;
     if environment.removed.remove("zookeeper.connect").is_some() {
-        tracing::info!("zookeeper.connect has no effect: this broker keeps its metadata itself");
+        tracing::info!("zookeeper.connect has no effect: this broker stores its own metadata");
     }
     if has(environment, "listeners") && !has(environment, "controller.listener.names") {
         add_controller(environment);
@@ -41,7 +41,7 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// `advertised.host.name` and `advertised.port`, which Apache Kafka had until version 3.
+/// Converts `advertised.host.name` and `advertised.port`, which Apache Kafka removed in version 3, to `advertised.listeners`.
 fn advertise_host(environment: &mut Environment) {
     let host = environment.removed.remove("advertised.host.name");
     let port = environment.removed.remove("advertised.port");
@@ -53,7 +53,7 @@ fn advertise_host(environment: &mut Environment) {
     }
 }
 
-/// The advertised listeners on every interface.
+/// Returns a `listeners` value that binds each advertised listener to all interfaces.
 fn bound(advertised: &str) -> anyhow::Result<String> {
     let mut bound = Vec::new();
     for entry in advertised.split(',').map(str::trim) {
@@ -67,13 +67,13 @@ fn bound(advertised: &str) -> anyhow::Result<String> {
     Ok(bound.join(","))
 }
 
-/// The node id is that of the broker, unless Kafka was to find one (-1).
+/// Sets `node.id` from `broker.id`, unless that is -1 (generate an id).
 fn settle_id(environment: &mut Environment) -> anyhow::Result<()> {
     let id = environment.value("node.id").or(environment.value("broker.id")).unwrap_or("1").trim();
     let number: Option<i32> = id.parse().ok();
     ensure!(
         number.is_some_and(|id| id <= 1),
-        "broker {id} has no way to find the others, as there is no ZooKeeper. Set for every broker \
+        "broker {id} cannot find the other brokers because ZooKeeper is not supported. On every broker, set \
          KAFKA_PROCESS_ROLES=broker,controller, KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER, \
          KAFKA_CONTROLLER_QUORUM_VOTERS=1@HOST:9093,2@HOST:9093,... and CLUSTER_ID, the same for all, and add \
          CONTROLLER://:9093 to KAFKA_LISTENERS"
@@ -86,11 +86,11 @@ fn settle_id(environment: &mut Environment) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A controller that nobody reaches from outside.
+/// Adds a controller listener that accepts only local connections.
 fn add_controller(environment: &mut Environment) {
     let listeners = environment.value("listeners").unwrap_or_default().to_owned();
-    let is_there = |entry: &str| entry.trim().to_uppercase().starts_with("CONTROLLER://");
-    if !listeners.split(',').any(is_there) {
+    let is_controller = |entry: &str| entry.trim().to_uppercase().starts_with("CONTROLLER://");
+    if !listeners.split(',').any(is_controller) {
         let taken =
             |port: &u16| listeners.split(',').any(|entry| entry.trim().ends_with(&format!(":{port}")));
         let port = CONTROLLER_PORTS.into_iter().find(|port| !taken(port)).unwrap_or(CONTROLLER_PORTS[0]);

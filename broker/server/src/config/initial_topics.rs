@@ -1,5 +1,5 @@
-//! `create.topics`: topics that a broker creates when it serves, in the form that several container images have made common:
-//! `name:partitions:replicas`, or `name:partitions:replicas:cleanup.policy`, separated by commas or line ends.
+//! `create.topics`: topics that a broker creates when it starts serving. The format is common in container images:
+//! `name:partitions:replicas` or `name:partitions:replicas:cleanup.policy`, separated by commas or newlines.
 
 use anyhow::Context as _;
 

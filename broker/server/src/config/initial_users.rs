@@ -1,5 +1,5 @@
-//! `create.users`: users whose passwords a new cluster begins with: `name:password`, separated by commas or line ends. They log in
-//! by either mechanism of SCRAM.
+//! `create.users`: users that are created in a new cluster, as `name:password`, separated by commas or newlines. They can
+//! authenticate with both SCRAM mechanisms.
 
 use std::fmt;
 
@@ -14,15 +14,15 @@ pub(crate) struct FirstUser {
     pub(crate) password: String,
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for FirstUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "FirstUser({})", self.name)
+        write!(f, "InitialUser({})", self.name)
     }
 }
 
 impl FirstUser {
-    /// What the cluster keeps of the password. Takes milliseconds.
+    /// Derives the SCRAM credentials from the password. This takes several milliseconds.
     pub(crate) fn credentials(&self) -> [UserScramCredentialRecord; 2] {
         [Hash::Sha256, Hash::Sha512].map(|hash| {
             let credential = hash.new_credential(&self.password);

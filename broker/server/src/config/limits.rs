@@ -1,5 +1,5 @@
-//! Limits on connections, as the keys state them. Listeners of the controller have limits of their own, as in Kafka,
-//! where they are another server.
+//! Builds connection limits from the configuration. Controller listeners have separate limits, because Kafka runs them in a
+//! separate server.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
@@ -13,18 +13,18 @@ use milena_core::quota::{Kind, Windows, per_ip};
 use super::{Config, listeners};
 
 impl Config {
-    /// What `properties` and `quotas` allow on the listeners for clients, or on those of the controller. Names of hosts
-    /// are looked up, which may take its time; those that are unknown today are left out.
+    /// Returns the connection limits of the broker listeners or of the controller listeners. Host names are resolved, which can
+    /// block. Names that do not resolve are skipped.
     pub(crate) fn connection_limits(
         &self,
         properties: &Properties,
         quotas: &ClientQuotas,
-        of_controller: bool,
+        for_controller: bool,
     ) -> Limits {
-        let names = self.listeners.iter().filter(|listener| listener.is_controller == of_controller);
+        let names = self.listeners.iter().filter(|listener| listener.is_controller == for_controller);
         let names: Vec<&str> = names.map(|listener| listener.name.as_str()).collect();
         let inter_broker = listeners::inter_broker(properties);
-        // What a listener does not have of its own it takes from the broker.
+        // A listener without its own value uses the broker-wide value.
         let int =
             |name: &str, key| properties.int_of_listener(name, key).unwrap_or_else(|| properties.int(key));
         let limits = |name: &str| ListenerLimits {
@@ -43,7 +43,7 @@ impl Config {
         }
     }
 
-    /// The windows in which new connections are counted.
+    /// Returns the quota windows for the connection creation rate.
     pub(crate) fn connection_windows(&self) -> Windows {
         Windows {
             count: count(self.properties.int(&server::QUOTA_WINDOW_NUM)),
@@ -52,7 +52,7 @@ impl Config {
     }
 }
 
-/// The new connections a second of each address, and of all others.
+/// Returns the connection rate quota (per second) of each IP entity. `None` is the default entity.
 fn rates(quotas: &ClientQuotas) -> impl Iterator<Item = (Option<&str>, i32)> {
     quotas.iter().filter_map(|(entity, values)| {
         let rate = values.get(Kind::Connections.key()).filter(|rate| **rate > 0.0)?;
@@ -60,12 +60,12 @@ fn rates(quotas: &ClientQuotas) -> impl Iterator<Item = (Option<&str>, i32)> {
     })
 }
 
-/// The first address of a host, as Kafka takes it.
+/// Resolves a host to its first address, as Kafka does.
 fn address<T>((host, limit): (&str, T)) -> Option<(IpAddr, T)> {
     match (host, 0).to_socket_addrs().map(|mut addresses| addresses.next()) {
         Ok(Some(address)) => Some((address.ip().to_canonical(), limit)),
         _ => {
-            tracing::warn!(host, "a limit on connections names a host without an address");
+            tracing::warn!(host, "cannot resolve the host of a connection limit");
             None
         }
     }

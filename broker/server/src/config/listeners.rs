@@ -1,7 +1,7 @@
-//! Listeners: where the process binds and what others are told to dial.
+//! Listener configuration: bind addresses and advertised addresses.
 //!
-//! `listeners` binds, `advertised.listeners` replaces what is told, name by name. A listener whose name stands in
-//! `controller.listener.names` carries the traffic of the quorum. Names are compared in upper case.
+//! `listeners` sets the bind addresses. `advertised.listeners` overrides the advertised address for each listener name. A
+//! listener that is in `controller.listener.names` carries quorum traffic. Names are compared in upper case.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use milena_core::config::{Properties, SecurityProtocol};
 
 use crate::runtime::net::host_name;
 
-/// One address to bind and the one to tell.
+/// A listener with its bind address and its advertised address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listener {
     pub(crate) name: String,
-    /// Empty for every interface.
+    /// Empty to bind all interfaces.
     pub(crate) bind_host: String,
-    /// 0 until the system has chosen one.
+    /// If configured as 0, it stays 0 until the operating system has assigned a port.
     pub(crate) port: u16,
     pub(crate) advertised_host: String,
-    /// 0 for the bound one.
+    /// 0 means that the bound port is advertised.
     pub(crate) advertised_port: u16,
     pub(crate) is_controller: bool,
     pub(crate) protocol: SecurityProtocol,
@@ -43,11 +43,11 @@ struct Address<'a> {
     port: u16,
 }
 
-/// `as_voter` is where the configuration says that this node is reached by other voters: the first controller listener
-/// is told so if nothing else says where it is.
+/// Parses the listeners. `voter_address` is this node's address in the static voter list. The first controller listener
+/// advertises it if the listener has no other address.
 pub(super) fn parse(
     properties: &Properties,
-    as_voter: Option<(&str, u16)>,
+    voter_address: Option<(&str, u16)>,
     is_sample: bool,
 ) -> anyhow::Result<Vec<Listener>> {
     let controllers = controller_names(properties);
@@ -70,33 +70,33 @@ pub(super) fn parse(
         let protocol = protocol(properties, &address.name, &controllers)?;
         ensure!(
             listeners.iter().all(|other| other.name != address.name),
-            "listeners: each listener must have a different name, {} is there twice",
+            "listeners: each listener must have a different name, {} is listed twice",
             address.name
         );
         let is_controller = controllers.contains(&address.name);
-        let told = advertised.remove(&address.name).or_else(|| {
-            let (host, port) = as_voter.filter(|_| controllers.first() == Some(&address.name))?;
+        let advertised_address = advertised.remove(&address.name).or_else(|| {
+            let (host, port) = voter_address.filter(|_| controllers.first() == Some(&address.name))?;
             is_anywhere(address.host).then(|| Address { name: address.name.clone(), host, port })
         });
-        if has_advertised && told.is_none() && !is_controller {
+        if has_advertised && advertised_address.is_none() && !is_controller {
             tracing::warn!(
                 listener = address.name,
-                "advertised.listeners leaves this listener out, telling where it is bound"
+                "listener is not in advertised.listeners; advertising its bind address"
             );
         }
-        let listener = listener(&address, told.as_ref(), is_sample);
+        let listener = listener(&address, advertised_address.as_ref(), is_sample);
         listeners.push(Listener { is_controller, protocol, ..listener });
     }
     if let Some(name) = advertised.keys().next() {
-        bail!("advertised.listeners names {name}, which is not in listeners");
+        bail!("advertised.listeners contains {name}, which is not in listeners");
     }
     check_early_start(properties, &listeners, &controllers)?;
     Ok(listeners)
 }
 
-fn listener(bound: &Address<'_>, told: Option<&Address<'_>>, is_sample: bool) -> Listener {
-    let told_host = told.map_or(bound.host, |told| told.host);
-    let advertised_host = match told_host {
+fn listener(bound: &Address<'_>, advertised: Option<&Address<'_>>, is_sample: bool) -> Listener {
+    let configured_host = advertised.map_or(bound.host, |advertised| advertised.host);
+    let advertised_host = match configured_host {
         host if is_anywhere(host) && is_sample => "localhost".to_owned(),
         host if is_anywhere(host) => host_name::canonical(),
         host => host.to_owned(),
@@ -106,26 +106,26 @@ fn listener(bound: &Address<'_>, told: Option<&Address<'_>>, is_sample: bool) ->
         bind_host: bound.host.to_owned(),
         port: bound.port,
         advertised_host,
-        advertised_port: told.map_or(bound.port, |told| told.port),
+        advertised_port: advertised.map_or(bound.port, |advertised| advertised.port),
         is_controller: false,
         protocol: SecurityProtocol::default(),
     }
 }
 
-/// Whether a listener is bound to every interface.
+/// Returns true if `host` is a wildcard address, which binds all interfaces.
 fn is_anywhere(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
 }
 
-/// The name of the listener that brokers use among themselves.
+/// Returns the name of the inter-broker listener.
 pub(super) fn inter_broker(properties: &Properties) -> String {
     let explicit = properties.text(&server::INTER_BROKER_LISTENER_NAME);
     let name = explicit.or(properties.text(&security::SECURITY_INTER_BROKER_PROTOCOL));
     name.unwrap_or("PLAINTEXT").to_uppercase()
 }
 
-/// `early.start.listeners` names listeners that need not wait for an authorizer. There is none to wait for, and the names
-/// must be right all the same.
+/// Validates `early.start.listeners`, the listeners that may start before the authorizer. The setting has no effect in Milena,
+/// but the names must still be valid.
 fn check_early_start(
     properties: &Properties,
     listeners: &[Listener],
@@ -141,7 +141,7 @@ fn check_early_start(
     Ok(())
 }
 
-/// Brokers must have a listener among themselves.
+/// Checks that the inter-broker listener is one of the broker listeners.
 pub(super) fn check_inter_broker(properties: &Properties, listeners: &[Listener]) -> anyhow::Result<()> {
     let name = inter_broker(properties);
     let brokers: Vec<_> = listeners.iter().filter(|l| !l.is_controller).map(|l| l.name.as_str()).collect();
@@ -159,7 +159,7 @@ pub(super) fn check_inter_broker(properties: &Properties, listeners: &[Listener]
     Ok(())
 }
 
-/// A process that is no controller must know the protocol of the controllers' listeners all the same.
+/// Checks that a controller listener has a security protocol. Broker-only processes need it too.
 pub(super) fn check_controller_protocol(
     properties: &Properties,
     name: &str,
@@ -173,7 +173,7 @@ pub(super) fn check_controller_protocol(
     })
 }
 
-/// What a listener speaks.
+/// Returns the security protocol of a listener.
 pub(super) fn protocol(
     properties: &Properties,
     listener: &str,
@@ -197,7 +197,7 @@ fn address(entry: &str) -> Option<Address<'_>> {
     Some(Address { name: name.to_uppercase(), host, port: port.parse().ok()? })
 }
 
-/// `controller.listener.names`; brokers reach controllers by the first of them.
+/// Returns `controller.listener.names`. Brokers connect to controllers through the first one.
 pub(super) fn controller_names(properties: &Properties) -> Vec<String> {
     let names = properties.list(&quorum::CONTROLLER_LISTENER_NAMES);
     names.into_iter().map(str::to_uppercase).collect()

@@ -1,10 +1,10 @@
-//! What a process is by `process.roles`, and what each role needs and refuses.
+//! Parses `process.roles` and validates the listeners and voters for each role.
 //!
 //! | role | listeners | voters |
 //! |---|---|---|
-//! | broker | no controller listener; the names of those of the controllers must be known | others, or where to find them |
-//! | controller | controller listeners only | itself among static ones, or where to find them |
-//! | both | at least one of each kind | as a controller; none where this node forms a quorum alone |
+//! | broker | no controller listener, but the controller listener names must be set | other nodes, or bootstrap servers |
+//! | controller | controller listeners only | a static list that includes this node, or bootstrap servers |
+//! | both | at least one of each kind | as for a controller, or none for a single-node quorum |
 //!
 //! Source: the checks and messages of `KafkaConfig.validateValues` of Apache Kafka.
 
@@ -18,9 +18,9 @@ use super::{Listener, Voters, listeners};
 /// The roles of a process; at least one is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Roles {
-    /// It has partitions and serves clients.
+    /// The process hosts partitions and serves clients.
     pub(crate) is_broker: bool,
-    /// It votes, or may, and decides when it is elected.
+    /// The process is or can become a voter, and acts as the active controller when it is elected.
     pub(crate) is_controller: bool,
 }
 
@@ -33,7 +33,7 @@ pub(super) fn parse(properties: &Properties) -> anyhow::Result<Roles> {
     Ok(Roles { is_broker: names.contains(&"broker"), is_controller: names.contains(&"controller") })
 }
 
-/// Refuses what does not fit the roles.
+/// Rejects listeners and voters that do not fit the roles.
 pub(super) fn check(
     roles: Roles,
     properties: &Properties,
@@ -52,23 +52,23 @@ pub(super) fn check(
 
 fn check_voters(roles: Roles, node_id: NodeId, voters: &Voters) -> anyhow::Result<()> {
     let is_combined = roles.is_broker && roles.is_controller;
-    let knows_nobody = *voters == Voters::Dynamic { bootstrap: Vec::new() };
+    let has_no_controllers = *voters == Voters::Dynamic { bootstrap: Vec::new() };
     ensure!(
-        is_combined || !knows_nobody,
+        is_combined || !has_no_controllers,
         "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap \
          controllers or controller.quorum.voters must contain a parseable set of controllers."
     );
-    let is_named = voters.address_of(node_id).is_some();
+    let is_static_voter = voters.address_of(node_id).is_some();
     let ids = voters.shown_ids();
     if roles.is_controller {
         ensure!(
-            is_named || !voters.is_static(),
+            is_static_voter || !voters.is_static(),
             "If process.roles contains the 'controller' role, the node id {node_id} must be included in the set of \
              voters controller.quorum.voters={ids}"
         );
     } else {
         ensure!(
-            !is_named,
+            !is_static_voter,
             "If process.roles contains just the 'broker' role, the node id {node_id} must not be included in the set \
              of voters controller.quorum.voters={ids}"
         );

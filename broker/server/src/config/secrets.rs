@@ -1,28 +1,29 @@
-//! Key stores and their passwords as the images of Apache Kafka and Confluent take them: the variables hold names of files in
-//! a folder, and files hold the passwords.
+//! Key stores and passwords in the format of the Apache Kafka and Confluent images. The variables contain names of files in a
+//! fixed directory, and passwords are read from such files.
 
 use std::path::Path;
 
 const FOLDER: &str = "/etc/kafka/secrets";
 
-/// Variables that name a store, and the keys that they set.
+/// Variables that contain the file name of a store, and the keys that they set.
 const STORES: [(&str, &str); 2] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
     ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
 ];
-/// Variables that name a file with a password, and the keys that they set.
+/// Variables that contain the name of a password file, and the keys that they set.
 const PASSWORDS: [(&str, &str); 3] = [
     ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password"),
     ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password"),
     ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
 ];
 
-/// Whether a variable names such a file.
+/// Returns true if the variable contains the name of a store or of a password file.
 pub(super) fn is_one(variable: &str) -> bool {
     STORES.iter().chain(&PASSWORDS).any(|(known, _)| *known == variable)
 }
 
-/// The key that a variable sets, and its value. A password that cannot be read is missed only where a listener needs it.
+/// Returns the key that a variable sets, and its value. An unreadable password file is an error only if a listener needs the
+/// password.
 pub(super) fn setting(variable: &str, value: &str) -> Option<(&'static str, String)> {
     let key =
         |table: &[(&str, &'static str)]| table.iter().find(|(known, _)| *known == variable).map(|it| it.1);

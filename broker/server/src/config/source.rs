@@ -1,7 +1,7 @@
-//! The three sources of keys and how they are laid over each other: file, environment, overrides.
+//! Merges the three configuration sources. In increasing priority they are the file, the environment and the overrides.
 //!
-//! Keys that no broker key has are ignored with a warning, as by Apache Kafka: files name keys of older versions and of
-//! plug-ins. What looks like a key of security and is none stops the start.
+//! As in Apache Kafka, unknown keys are ignored with a warning, because files contain keys of older versions and of plugins. An
+//! unknown key that looks like a security key stops the startup.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,36 +21,36 @@ use super::{
     initial_users, voters,
 };
 
-/// The key, in files and overrides, of what containers call `CLUSTER_ID`.
+/// The key in files and overrides that corresponds to the variable `CLUSTER_ID`.
 pub(super) const CLUSTER_ID: &str = "cluster.id";
-/// The key, in files and overrides, of what containers call `MILENA_INITIAL_CONTROLLERS`.
+/// The key in files and overrides that corresponds to the variable `MILENA_INITIAL_CONTROLLERS`.
 pub(super) const INITIAL_CONTROLLERS: &str = "initial.controllers";
-/// The key of log directories that any other value replaces.
+/// The key for the default log directories. Any other log directory setting overrides it.
 pub(super) const DEFAULT_LOG_DIRS: &str = "default.log.dirs";
-/// The key of topics to create.
+/// The key for topics to create at startup.
 pub(super) const CREATE_TOPICS: &str = "create.topics";
-/// The key of users whose passwords a new cluster begins with.
+/// The key for users to create in a new cluster.
 pub(super) const CREATE_USERS: &str = "create.users";
-/// The key of the file with the addresses that clients are told.
+/// The key for the file that contains the advertised addresses.
 pub(super) const ADDRESSES: &str = "advertised.listeners.file";
-/// The key of listeners that accept TLS and plain text alike.
+/// The key for listeners that accept both TLS and plaintext.
 const TLS_OPTIONAL: &str = "tls.optional.listeners";
-/// The key of the regular expression that the names of new topics match.
+/// The key for the regular expression that the names of new topics must match.
 pub(super) const TOPIC_NAMES: &str = "topic.names";
-/// The key of its meaning in words.
+/// The key for a human-readable description of that regular expression.
 pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
-/// The key that makes a start rebuild the aborted index of every log.
+/// The key that rebuilds the aborted transaction index of every log at startup.
 const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
-/// Keys of access control that belong to the authorizer, and that Apache Kafka's brokers do not know themselves.
+/// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
 const OPEN_WITHOUT_RULES: &str = "allow.everyone.if.no.acl.found";
-/// What a broker is that others do not belong to, as Kafka's own sample file has it.
+/// Defaults for a standalone broker, as in Kafka's sample file.
 const SAMPLE: [(&str, &str); 10] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
     ("controller.listener.names", "CONTROLLER"),
-    // The weaker of the two names, so that either of them replaces it.
+    // `log.dir` has lower priority than `log.dirs`, so the user can override it with either key.
     ("log.dir", "./data"),
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
@@ -59,7 +59,7 @@ const SAMPLE: [(&str, &str); 10] = [
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 
-/// The rule for the names of new topics, as it was given.
+/// The unparsed naming policy for new topics.
 #[derive(Debug, Default)]
 pub(super) struct NamesGiven {
     pattern: Option<String>,
@@ -69,12 +69,12 @@ pub(super) struct NamesGiven {
 impl NamesGiven {
     pub(super) fn parse(&self) -> anyhow::Result<Option<TopicNames>> {
         let parse = |pattern: &String| TopicNames::new(pattern, self.words.as_deref());
-        let rule = self.pattern.as_ref().map(parse).transpose();
-        rule.with_context(|| format!("{TOPIC_NAMES} is no regular expression"))
+        let policy = self.pattern.as_ref().map(parse).transpose();
+        policy.with_context(|| format!("{TOPIC_NAMES} is not a valid regular expression"))
     }
 }
 
-/// What was given.
+/// The merged settings from all sources.
 #[derive(Debug)]
 pub(super) struct Given {
     pub(super) properties: Properties,
@@ -89,12 +89,12 @@ pub(super) struct Given {
     pub(super) create_topics: Vec<FirstTopic>,
     /// Users of a new cluster.
     pub(super) create_users: Vec<FirstUser>,
-    /// The logins of the file that a variable for Java names.
+    /// The sections of the JAAS file that `KAFKA_OPTS` refers to.
     pub(super) logins: Sections,
-    /// Absent where everybody may do everything.
+    /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
     pub(super) access: Option<Arc<AccessSettings>>,
     rules: AccessSettings,
-    /// Whether nothing says who this broker is.
+    /// True if no roles or node id were configured.
     pub(super) is_sample: bool,
 }
 
@@ -136,7 +136,7 @@ impl Given {
         Ok(())
     }
 
-    /// Whether there is access control, once everything is read.
+    /// Enables authorization if an authorizer is configured. Call it after all sources are read.
     fn settle_access(&mut self) -> anyhow::Result<()> {
         let class = self.properties.text(&security::AUTHORIZER_CLASS_NAME).unwrap_or_default().to_owned();
         if authorizer::is_enabled(&class, self.rules.is_open_without_rules)? {
@@ -149,16 +149,16 @@ impl Given {
         Ok(())
     }
 
-    /// A key of Kafka's.
+    /// Sets a Kafka broker key.
     fn set_key(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
         if broker::key(name).is_some() || broker::listener_key(name).is_some() {
             return Ok(self.properties.set(name, value)?);
         }
         ensure!(
             !unsupported::is_security(name),
-            "no listener has this key, and what it protects would stay open"
+            "unknown security key; ignoring it could leave a listener unprotected"
         );
-        tracing::warn!("ignoring {name}, which is no broker key");
+        tracing::warn!("ignoring {name}, which is not a broker key");
         Ok(())
     }
 }
@@ -169,11 +169,11 @@ pub(super) fn read(
     environment: impl Iterator<Item = (String, String)>,
 ) -> anyhow::Result<Given> {
     let mut environment = environment::read(environment)?;
-    let is_alone = file.is_none() && image::complete(&mut environment)?;
+    let is_standalone = file.is_none() && image::complete(&mut environment)?;
     bitnami::complete(&mut environment)?;
-    let names_itself = ["broker.id", "node.id"].iter().any(|key| environment.keys.contains_key(*key));
+    let has_node_id = ["broker.id", "node.id"].iter().any(|key| environment.keys.contains_key(*key));
     environment.warn();
-    let mut given = Given {
+    let mut merged = Given {
         properties: Properties::default(),
         cluster_id: None,
         initial_controllers: Vec::new(),
@@ -186,28 +186,28 @@ pub(super) fn read(
         logins: environment.logins.as_deref().map(logins_of).transpose()?.unwrap_or_default(),
         access: None,
         rules: AccessSettings::default(),
-        is_sample: is_alone && !names_itself,
+        is_sample: is_standalone && !has_node_id,
     };
-    for (name, value) in beneath(&mut environment, is_alone) {
-        given.set(name, &value)?;
+    for (name, value) in beneath(&mut environment, is_standalone) {
+        merged.set(name, &value)?;
     }
     if let Some(file) = file {
         let path = file.display();
         for (name, value) in properties_of(file)? {
-            given.set(&name, &value).with_context(|| format!("{path}: {name}"))?;
+            merged.set(&name, &value).with_context(|| format!("{path}: {name}"))?;
         }
     }
     for (name, environment::Given { variable, value }) in &environment.keys {
-        given.set(name, value).with_context(|| format!("environment variable {variable}"))?;
+        merged.set(name, value).with_context(|| format!("environment variable {variable}"))?;
     }
     for entry in overrides {
         let (name, value) =
             entry.split_once('=').with_context(|| format!("--override {entry} is not key=value"))?;
         let name = name.trim();
-        given.set(name, value).with_context(|| format!("--override {name}"))?;
+        merged.set(name, value).with_context(|| format!("--override {name}"))?;
     }
-    given.settle_access()?;
-    Ok(given)
+    merged.settle_access()?;
+    Ok(merged)
 }
 
 fn logins_of(path: &str) -> anyhow::Result<Sections> {
@@ -215,22 +215,22 @@ fn logins_of(path: &str) -> anyhow::Result<Sections> {
     jaas::sections(&text).map_err(anyhow::Error::msg).with_context(|| format!("KAFKA_OPTS: {path}"))
 }
 
-/// The values that any other source replaces.
-fn beneath(environment: &mut Environment, is_alone: bool) -> Vec<(&'static str, String)> {
-    let sample = SAMPLE.iter().filter(|_| is_alone).map(|(name, value)| (*name, (*value).to_owned()));
-    // The weaker of the two names.
-    let directories = environment.keys.remove(DEFAULT_LOG_DIRS).map(|given| ("log.dir", given.value));
+/// Returns the default values, which any other source overrides.
+fn beneath(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
+    let sample = SAMPLE.iter().filter(|_| is_standalone).map(|(name, value)| (*name, (*value).to_owned()));
+    // Use `log.dir` because it has lower priority than `log.dirs`.
+    let directories = environment.keys.remove(DEFAULT_LOG_DIRS).map(|setting_value| ("log.dir", setting_value.value));
     sample.chain(directories).collect()
 }
 
-/// The text of a properties file with everything that [`read`] finds in an environment, but for the cluster id.
+/// Returns the text of a properties file with all settings that [`read`] finds in the environment, except for the cluster id.
 pub(super) fn file_of(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<String> {
     let mut environment = environment::read(variables)?;
-    let is_alone = image::complete(&mut environment)?;
+    let is_standalone = image::complete(&mut environment)?;
     bitnami::complete(&mut environment)?;
-    let mut entries: BTreeMap<_, _> = beneath(&mut environment, is_alone).into_iter().collect();
+    let mut entries: BTreeMap<_, _> = beneath(&mut environment, is_standalone).into_iter().collect();
     environment.keys.remove(CLUSTER_ID);
-    entries.extend(environment.keys.iter().map(|(name, given)| (&**name, given.value.clone())));
+    entries.extend(environment.keys.iter().map(|(name, setting_value)| (&**name, setting_value.value.clone())));
     Ok(entries.iter().map(|(name, value)| line(name, value)).collect())
 }
 
@@ -241,7 +241,7 @@ fn properties_of(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let is_plain_utf_8 = !contents.starts_with(b"\xef\xbb\xbf") && std::str::from_utf8(&contents).is_ok();
     for (name, _) in entries.iter().filter(|(_, value)| is_plain_utf_8 && !value.is_ascii()) {
         tracing::warn!(
-            "{path}: {name} has letters beyond ASCII, and is read in ISO 8859-1 as by Apache Kafka. Write them as \\u00e4, \
+            "{path}: {name} contains non-ASCII characters, which are read as ISO 8859-1 like in Apache Kafka. Escape them like \\u00e4, \
              or save the file with a byte-order mark"
         );
     }

@@ -1,4 +1,4 @@
-//! What people's files, compose environments and overrides become.
+//! Tests for loading the configuration from files, Docker Compose environments and overrides.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ fn load(overrides: &[&str], environment: &[(&str, &str)]) -> anyhow::Result<Conf
 }
 
 fn refusal(overrides: &[&str], environment: &[(&str, &str)]) -> String {
-    format!("{:#}", load(overrides, environment).expect_err("refused"))
+    format!("{:#}", load(overrides, environment).expect_err("the configuration must be rejected"))
 }
 
 fn listener(name: &str, port: u16, advertised: (&str, u16), is_controller: bool) -> Listener {
@@ -98,13 +98,13 @@ fn a_file_is_read_and_overrides_win() {
     );
 
     writeln!(file, "num.partitions=0").unwrap();
-    let error = Config::load(Some(file.path()), &[], std::iter::empty()).expect_err("refused");
+    let error = Config::load(Some(file.path()), &[], std::iter::empty()).expect_err("the configuration must be rejected");
     let expected =
         "num.partitions: Invalid value 0 for configuration num.partitions: Value must be at least 1";
     assert!(format!("{error:#}").ends_with(expected), "{error:#}");
 }
 
-/// What Apache Kafka 3 had, what plug-ins bring, and reporters that nobody loads.
+/// Covers keys of Apache Kafka 3, keys of plugins, and metric reporters that are never loaded.
 #[test]
 fn keys_that_no_broker_key_has_do_not_stop_a_start() {
     let foreign = [
@@ -172,8 +172,8 @@ fn variables_of_every_image_are_obeyed_or_refused() {
         (&[("KAFKA_CFG_LOG_RETENTION_HOURS", "0")], "Invalid value 0 for configuration log.retention.hours"),
     ];
     for (environment, message) in table {
-        let refused = refusal(&[], environment);
-        assert!(refused.contains(message), "{refused}");
+        let error = refusal(&[], environment);
+        assert!(error.contains(message), "{error}");
     }
     let foreign = [
         ("KAFKA_HEAP_OPTS", "-Xmx1g"),
@@ -187,7 +187,7 @@ fn variables_of_every_image_are_obeyed_or_refused() {
     }
 }
 
-/// The shapes of public compose files that leave something to the image.
+/// Covers public Compose files that rely on the image to derive some settings.
 #[test]
 fn what_an_image_would_complete_is_completed() {
     let described = |environment: &[(&str, &str)]| {
@@ -214,9 +214,9 @@ fn what_an_image_would_complete_is_completed() {
     assert_eq!(described(&host), (1, format!("PLAINTEXT://:9092 -> 10.0.0.1:9092, {controller}")));
     let topics = load(&[], &host).unwrap().create_topics;
     assert_eq!((topics.len(), topics[1].cleanup_policy.as_deref()), (2, Some("compact")));
-    let taken = [("KAFKA_BROKER_ID", "0"), ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:9093")];
+    let port_in_use = [("KAFKA_BROKER_ID", "0"), ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:9093")];
     let expected = "PLAINTEXT://:9093 -> kafka:9093, *CONTROLLER://127.0.0.1:29093 -> 127.0.0.1:29093";
-    assert_eq!(described(&taken), (0, expected.to_owned()));
+    assert_eq!(described(&port_in_use), (0, expected.to_owned()));
     for (variables, directory) in [
         (&[("MILENA_DEFAULT_LOG_DIRS", "/a")][..], "/a"),
         (&[("MILENA_DEFAULT_LOG_DIRS", "/a"), ("KAFKA_LOG_DIRS", "/b")], "/b"),
@@ -230,7 +230,7 @@ fn what_an_image_would_complete_is_completed() {
     assert!(refusal(&[], &access("false")).contains("authorizer.class.name=a.B is a Java class"));
 }
 
-/// An older version took them while it ran, and Apache Kafka never did.
+/// An older Milena version accepted these values as dynamic configs. Apache Kafka never did.
 #[test]
 fn stored_values_that_lock_everybody_out_are_not_in_effect() {
     let mut loader = MetadataLoader::default();

@@ -1,7 +1,7 @@
-//! Who votes in the metadata quorum, by one of Kafka's two formats.
+//! The voters of the metadata quorum, in one of Kafka's two formats.
 //!
-//! Static: `controller.quorum.voters` names every voter (kraft.version 0). Dynamic: the voters are recorded in the
-//! metadata log itself (kraft.version 1), `controller.quorum.bootstrap.servers` only says where to find it.
+//! Static: `controller.quorum.voters` lists every voter (kraft.version 0). Dynamic: the voters are recorded in the metadata log
+//! (kraft.version 1), and `controller.quorum.bootstrap.servers` is only used to find the quorum.
 
 use anyhow::{Context as _, bail, ensure};
 use bytestring::ByteString;
@@ -10,41 +10,41 @@ use milena_core::config::broker::quorum;
 use milena_protocol::ids::from_base64;
 use milena_protocol::{NodeId, Uuid};
 
-/// The format of the voter set, and what the configuration says of it.
+/// The voter configuration, either static or dynamic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Voters {
     /// Fixed by the configuration: id, host and port of each controller listener, in the order of the configuration.
     Static(Vec<(NodeId, ByteString, u16)>),
     /// Recorded in the metadata log.
     Dynamic {
-        /// Host and port of controller listeners where the log may be found; none in a process that needs nobody.
+        /// Host and port of the controller listeners that are used to find the quorum. Empty for a standalone process.
         bootstrap: Vec<(ByteString, u16)>,
     },
 }
 
-/// One of the controllers that form a quorum.
+/// One of the initial voters of a new quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InitialController {
     pub(crate) id: NodeId,
     pub(crate) host: ByteString,
     pub(crate) port: u16,
-    /// The id of its directory; without one, the id that follows from that of the cluster.
+    /// The controller's directory id. If `None`, it is derived from the cluster id.
     pub(crate) directory: Option<Uuid>,
 }
 
 impl Voters {
-    /// Whether the configuration names every voter.
+    /// Returns true if the configuration lists every voter.
     pub(crate) fn is_static(&self) -> bool {
         matches!(self, Self::Static(_))
     }
 
-    /// Where the configuration says that `node` is reached.
+    /// Returns the configured address of `node` if it is a static voter.
     pub(super) fn address_of(&self, node: NodeId) -> Option<(&str, u16)> {
         let Self::Static(voters) = self else { return None };
         voters.iter().find(|(id, ..)| *id == node).map(|(_, host, port)| (&**host, *port))
     }
 
-    /// Host and port of every controller listener that the configuration names.
+    /// Returns the host and port of every configured controller listener.
     pub(crate) fn addresses(&self) -> Vec<(ByteString, u16)> {
         match self {
             Self::Static(voters) => voters.iter().map(|(_, host, port)| (host.clone(), *port)).collect(),
@@ -52,7 +52,7 @@ impl Voters {
         }
     }
 
-    /// The ids of static voters as Kafka's messages show them.
+    /// Formats the ids of the static voters as in Kafka's error messages.
     pub(super) fn shown_ids(&self) -> String {
         let Self::Static(voters) = self else { return "Set()".to_owned() };
         let ids: Vec<String> = voters.iter().map(|(id, ..)| id.to_string()).collect();
@@ -76,21 +76,21 @@ pub(super) fn parse(properties: &Properties) -> anyhow::Result<Voters> {
     }
     if !bootstrap.is_empty() {
         tracing::warn!(
-            "controller.quorum.voters names every voter: ignoring controller.quorum.bootstrap.servers"
+            "controller.quorum.voters is set: ignoring controller.quorum.bootstrap.servers"
         );
     }
     let mut voters: Vec<(NodeId, ByteString, u16)> = Vec::with_capacity(fixed.len());
     for entry in fixed {
         let voter = voter("controller.quorum.voters", entry)?;
         if voters.iter().any(|(id, ..)| *id == voter.0) {
-            bail!("controller.quorum.voters: node {} is there twice", voter.0);
+            bail!("controller.quorum.voters: node {} is listed twice", voter.0);
         }
         voters.push(voter);
     }
     Ok(Voters::Static(voters))
 }
 
-/// A voter as `key` names it.
+/// Parses an `id@host:port` entry of the config `key`.
 pub(super) fn voter(key: &str, entry: &str) -> anyhow::Result<(NodeId, ByteString, u16)> {
     let malformed = || format!("{key}: {entry} is not of the form id@host:port");
     let (id, at) = entry.split_once('@').with_context(malformed)?;
@@ -101,7 +101,7 @@ pub(super) fn voter(key: &str, entry: &str) -> anyhow::Result<(NodeId, ByteStrin
     Ok((NodeId(id), host, port))
 }
 
-/// One of `initial.controllers`: `id@host:port`, or `id@host:port:directory` as `kafka-storage` has it.
+/// Parses an entry of `initial.controllers`: `id@host:port`, or `id@host:port:directory` as in `kafka-storage`.
 pub(super) fn initial_controller(key: &str, entry: &str) -> anyhow::Result<InitialController> {
     let with_directory = entry.rsplit_once(':').and_then(|(rest, id)| Some((rest, from_base64(id)?)));
     let (entry, directory) = match with_directory {

@@ -1,6 +1,6 @@
-//! What coordinators see of their broker: its metadata, and the partitions that it leads.
+//! The broker state that coordinators use: the metadata and the partitions that the broker leads.
 //!
-//! The two differ while the broker acts on a change: partitions have the new leaders first, and the metadata follows.
+//! The two differ while the broker applies a change: the partitions get their new leaders first, then the metadata is published.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use tokio::sync::watch;
@@ -9,31 +9,31 @@ use super::leader::Led;
 use super::task::Images;
 use crate::replica::registry::Partitions;
 
-/// The leadership that a coordinator lives and dies with: the first of its epochs. Another may begin with the same leader,
-/// as when a reassignment ends.
+/// Identifies one continuous leadership by its first epoch. A coordinator runs for exactly one term. The epoch can increase
+/// without a leader change, for example when a reassignment completes.
 pub(super) type Term = (TopicId, LeaderEpoch);
 
-/// See the file.
+/// Gives coordinators access to the broker's metadata and partitions.
 #[derive(Clone)]
 pub(crate) struct Surroundings {
     pub(crate) node_id: NodeId,
-    /// The metadata that this broker has acted on.
+    /// Returns the metadata that this broker has applied.
     pub(crate) image: Images,
-    /// Changes after `image` has.
+    /// Updated after each change of `image`.
     pub(crate) applied: watch::Receiver<Offset>,
     pub(crate) partitions: Partitions,
 }
 
 impl Surroundings {
-    /// The partition as this broker leads it.
+    /// Returns the term and the log of a partition that this broker leads.
     pub(super) fn led_here(&self, topic: &str, index: PartitionIndex) -> Result<(Term, Led), ErrorCode> {
         let partition = self.partitions.of(topic, index)?;
         let since = partition.progress().led_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
         Ok(((partition.topic_id, since), Led::new(partition, since)))
     }
 
-    /// Resolves once the metadata has reached a term. It then has every topic that the log of the partition names and that
-    /// was not deleted.
+    /// Waits until the metadata has reached the term. The metadata then contains every topic that the partition's log refers to,
+    /// except deleted topics.
     pub(super) async fn reached(mut self, index: PartitionIndex, (topic, since): Term) {
         let has_term = |_: &Offset| {
             let image = (self.image)();

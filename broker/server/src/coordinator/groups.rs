@@ -1,4 +1,4 @@
-//! Coordinators of groups, in `__consumer_offsets`.
+//! Group coordinators, which store their state in `__consumer_offsets`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,11 +49,11 @@ impl Kind for Coordinator {
         self.set_image(image);
     }
 
-    /// What belongs to a transaction is one batch, with the producer in its header.
+    /// Transactional records are written as one batch, with the producer id and epoch in its header.
     fn encode(records: &[GroupRecord], now: Timestamp, compression: Compression) -> Vec<Encoded> {
         let empty = || BatchBuilder::default().compression(compression);
         match records.first() {
-            Some(GroupRecord::Ended(ended)) => return vec![end(ended, now)],
+            Some(GroupRecord::Ended(end_txn)) => return vec![end(end_txn, now)],
             Some(GroupRecord::Pending { producer, epoch, guard, .. }) => {
                 let mut batch = empty().producer(*producer, *epoch, -1).transactional();
                 records.iter().for_each(|record| push(&mut batch, now, &record.encode()));
@@ -64,8 +64,8 @@ impl Kind for Coordinator {
         in_batches(records.iter().map(GroupRecord::encode), now, compression)
     }
 
-    /// Tombstones of offsets are independent of each other. The records that change the state of one group are not, and
-    /// a commit that is too large is rejected, as in Kafka.
+    /// Offset tombstones are independent of each other, so they may be split. Records that change the state of one group must
+    /// stay together. An offset commit that is too large is rejected, as in Kafka.
     fn may_split(first: &GroupRecord, second: &GroupRecord) -> bool {
         match (first, second) {
             (GroupRecord::Pending { .. } | GroupRecord::Offset { value: Some(_), .. }, _) => false,
@@ -74,23 +74,23 @@ impl Kind for Coordinator {
         }
     }
 
-    fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&GroupRecord)) -> Result<(), BatchError> {
+    fn decode(batch: &RecordBatch, consume: &mut dyn FnMut(&GroupRecord)) -> Result<(), BatchError> {
         let header = batch.header();
         for record in batch.records()? {
             let record = record?;
             if header.attributes.is_control() {
-                ended(header, &record).iter().for_each(&mut *take);
+                ended(header, &record).iter().for_each(&mut *consume);
                 continue;
             }
             let Some(key) = record.key else { continue };
             match GroupRecord::decode(key, record.value) {
                 Ok(Some(decoded)) if header.attributes.is_transactional() => {
-                    take(&decoded.pending(header.producer_id, header.producer_epoch));
+                    consume(&decoded.pending(header.producer_id, header.producer_epoch));
                 }
-                Ok(Some(decoded)) => take(&decoded),
+                Ok(Some(decoded)) => consume(&decoded),
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::error!(%error, offset = %record.offset, "skip unreadable record of a group")
+                    tracing::error!(%error, offset = %record.offset, "skipping unreadable group record")
                 }
             }
         }
@@ -102,13 +102,13 @@ impl Kind for Coordinator {
     }
 }
 
-/// The control batch that ends a transaction.
-pub(crate) fn end(ended: &EndTransaction, now: Timestamp) -> Encoded {
-    let value = EndTxnMarker { coordinator_epoch: ended.coordinator_epoch }.to_versioned_bytes(0);
-    let mut batch = BatchBuilder::default().producer(ended.producer, ended.epoch, -1).transactional();
-    batch.push_control(ended.kind(), now, &value);
-    let has_own_epoch = ended.version >= VERSION_WITH_EPOCHS;
-    let marker = Marker { coordinator_epoch: ended.coordinator_epoch, has_own_epoch };
+/// Builds the control batch that ends a transaction.
+pub(crate) fn end(end_txn: &EndTransaction, now: Timestamp) -> Encoded {
+    let value = EndTxnMarker { coordinator_epoch: end_txn.coordinator_epoch }.to_versioned_bytes(0);
+    let mut batch = BatchBuilder::default().producer(end_txn.producer, end_txn.epoch, -1).transactional();
+    batch.push_control(end_txn.kind(), now, &value);
+    let has_own_epoch = end_txn.version >= VERSION_WITH_EPOCHS;
+    let marker = Marker { coordinator_epoch: end_txn.coordinator_epoch, has_own_epoch };
     (batch.build(), AppendOrigin::Marker(marker))
 }
 

@@ -1,4 +1,4 @@
-//! What differs from coordinator to coordinator: the machine, its topic, and how its records become batches.
+//! The parts that differ between kinds of coordinator: the state machine, its topic, and the encoding of its records.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use milena_protocol::{DecodeError, LeaderEpoch, Timestamp, TopicId};
 /// has a lower limit, the coordinator task splits the batch where [`Kind::may_split`] allows it.
 const BATCH_BYTES_MAX: usize = 1_000_000;
 
-/// What a step of the machine yields.
+/// The result of one state machine step.
 pub(super) type OutcomeOf<K> = Outcome<<K as Machine>::Record, <K as Machine>::Reply, <K as Machine>::Effect>;
 
-/// A batch and how the log is to check it.
+/// A batch and its origin, which selects how the log validates it.
 pub(super) type Encoded = (RecordBatch, AppendOrigin);
 
 /// A kind of coordinator.
@@ -29,44 +29,44 @@ pub(crate) trait Kind:
     + Sized
     + 'static
 {
-    /// The topic that remembers its state.
+    /// The topic that stores the coordinator's state.
     const TOPIC: &'static str;
-    /// What the machine is made of.
+    /// Settings of the state machine.
     type Settings: Clone + Debug + Send + Sync + 'static;
 
-    /// A machine that knows nothing.
+    /// Creates an empty state machine.
     fn empty(settings: Self::Settings) -> Self;
 
-    /// The log is read; this broker leads it since `epoch`.
+    /// Called after the log is loaded. `epoch` is the first epoch of this broker's leadership.
     fn begin(&mut self, now: Timestamp, epoch: LeaderEpoch) -> OutcomeOf<Self>;
 
-    /// Takes in how far the time of day is ahead of a clock that nobody sets.
+    /// Sets how far the wall clock is ahead of the monotonic clock.
     fn follow_clock(&mut self, _ahead_ms: i64) {}
 
-    /// Takes in the metadata, before each step.
+    /// Sets the current metadata image. Called before each step.
     fn follow_metadata(&mut self, _image: Arc<MetadataImage>) {}
 
-    /// The batches of one step, in order.
+    /// Encodes the records of one step as batches, in order.
     fn encode(records: &[Self::Record], now: Timestamp, compression: Compression) -> Vec<Encoded>;
 
-    /// Whether a batch that the log rejects as too large may be split between two adjacent records. The log can then end
-    /// after the first one.
+    /// Returns true if a batch that the log rejects as too large may be split between these two adjacent records. After a split,
+    /// the log may end after the first record.
     fn may_split(_first: &Self::Record, _second: &Self::Record) -> bool {
         true
     }
 
-    /// Gives `take` every record of a batch.
+    /// Calls `consume` for every record of a batch.
     ///
-    /// Records that cannot be read are logged and left out: one bad record must not cost a partition everything.
-    fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&Self::Record)) -> Result<(), BatchError>;
+    /// Unreadable records are logged and skipped, so that one bad record does not make the whole partition unusable.
+    fn decode(batch: &RecordBatch, consume: &mut dyn FnMut(&Self::Record)) -> Result<(), BatchError>;
 
-    /// What every machine is asked when topics are gone.
+    /// Returns the request to send to every state machine after topics are deleted.
     fn topics_deleted(_topics: Vec<(ByteString, TopicId)>) -> Option<Self::Request> {
         None
     }
 }
 
-/// What all coordinators of a kind share.
+/// Settings shared by all coordinators of one kind.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings<S> {
     pub(super) machine: S,
@@ -75,7 +75,7 @@ pub(crate) struct Settings<S> {
     pub(super) compression: Compression,
 }
 
-/// Puts a record into a batch.
+/// Adds a record to a batch.
 pub(super) fn push(batch: &mut BatchBuilder, now: Timestamp, (key, value): &(Bytes, Option<Bytes>)) {
     batch.push(NewRecord { timestamp: now, key: Some(key), value: value.as_deref(), headers: &[] });
 }
@@ -103,7 +103,7 @@ pub(super) fn in_batches(
 pub(super) fn read_plain<K: Kind>(
     batch: &RecordBatch,
     decode: impl Fn(Bytes, Option<Bytes>) -> Result<Option<K::Record>, DecodeError>,
-    take: &mut dyn FnMut(&K::Record),
+    consume: &mut dyn FnMut(&K::Record),
 ) -> Result<(), BatchError> {
     if batch.header().attributes.is_control() {
         return Ok(());
@@ -111,9 +111,9 @@ pub(super) fn read_plain<K: Kind>(
     for record in batch.records()? {
         let record = record?;
         match record.key.map_or(Ok(None), |key| decode(key, record.value)) {
-            Ok(decoded) => decoded.iter().for_each(&mut *take),
+            Ok(decoded) => decoded.iter().for_each(&mut *consume),
             Err(error) => {
-                tracing::error!(%error, topic = K::TOPIC, offset = %record.offset, "skip unreadable record")
+                tracing::error!(%error, topic = K::TOPIC, offset = %record.offset, "skipping unreadable record")
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A partition while this broker leads it, in one epoch or several, as the log of a coordinator.
+//! The coordinator log, backed by a partition that this broker leads for one or more consecutive epochs.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use super::log::Journal;
 use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
 
-/// Bytes that one read of a load asks for.
+/// Maximum size of one read while loading the log.
 const LOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// See the file.
+/// A partition during one continuous leadership of this broker.
 #[derive(Clone)]
 pub(super) struct Led {
     partition: Arc<Partition>,
@@ -30,7 +30,7 @@ impl Led {
         now.led_since == Some(self.since)
     }
 
-    /// Another leader may have committed other records at these offsets.
+    /// Also checks the leadership, because another leader may have committed different records at these offsets.
     fn has_committed(&self, now: &Progress, end: Offset) -> bool {
         self.leads(now) && now.high_watermark >= end
     }

@@ -1,7 +1,7 @@
-//! What a coordinator needs of the log it lives in.
+//! The log interface that a coordinator uses.
 //!
-//! The trait exists so that the task can be driven by tests without a disk; [`Led`](super::leader::Led) is the one
-//! implementation of the broker.
+//! The trait lets tests run the coordinator task without a disk. [`Led`](super::leader::Led) is the only implementation in the
+//! broker.
 
 use std::future::Future;
 
@@ -12,25 +12,25 @@ use milena_protocol::{ErrorCode, Offset};
 
 use super::kind::Kind;
 
-/// A partition of a coordinators' topic that this broker leads.
+/// A partition of a coordinator topic that this broker leads.
 pub(crate) trait Journal: Clone + Send + Sync + 'static {
-    /// Appends a batch and yields the offset after it.
+    /// Appends a batch and returns the next offset.
     fn append(&self, batch: &RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode>;
 
-    /// Whether everything below `end` is committed, and this broker leads.
+    /// Returns true if all records below `end` are committed and this broker is still the leader.
     fn is_committed(&self, end: Offset) -> bool;
 
-    /// Resolves once everything below `end` is committed; an error says that this broker leads no more.
+    /// Waits until all records below `end` are committed. Fails if this broker is no longer the leader.
     fn committed(&self, end: Offset) -> impl Future<Output = Result<(), ErrorCode>> + Send;
 
-    /// The first offset there is and the one after the last.
+    /// Returns the log start offset and the log end offset.
     fn range(&self) -> (Offset, Offset);
 
-    /// Whole committed batches from `offset` on, none where they end.
+    /// Reads complete, committed batches starting at `offset`. Returns no bytes at the end of the committed data.
     fn read(&self, offset: Offset) -> Result<Bytes, ErrorCode>;
 }
 
-/// Gives `machine` every record of `bytes`; yields the offset after the last batch.
+/// Replays every record of `bytes` into `machine`. Returns the offset after the last batch.
 pub(super) fn replay<K: Kind>(bytes: Bytes, machine: &mut K) -> Result<Option<Offset>, BatchError> {
     let mut end = None;
     for batch in batches(bytes) {

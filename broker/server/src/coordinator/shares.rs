@@ -1,4 +1,4 @@
-//! Coordinators of share partitions, in `__share_group_state`, and the deletion of the records that no state needs any more.
+//! Share coordinators, which store their state in `__share_group_state`, and the pruning of their obsolete records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::replica::registry::NewStart;
 use crate::runtime::task::spawn_blocking;
 
 impl Coordinators<ShareStates> {
-    /// Those of share partitions, none so far.
-    pub(crate) fn of_shares(surroundings: Surroundings, properties: &Properties) -> Self {
+    /// Creates an empty set of share coordinators.
+    pub(crate) fn of_shares(context: Surroundings, properties: &Properties) -> Self {
         let codec = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC);
         let timeout_ms = properties.int(&keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS);
         let settings = Settings {
@@ -26,10 +26,10 @@ impl Coordinators<ShareStates> {
             commit_timeout: Duration::from_millis(timeout_ms.unsigned_abs().into()),
             compression: i16::try_from(codec).ok().and_then(Compression::from_id).unwrap_or_default(),
         };
-        Self::new(surroundings, settings, Arc::new(|never, _| match never {}))
+        Self::new(context, settings, Arc::new(|never, _| match never {}))
     }
 
-    /// Shortens the logs of the coordinators that run here, again and again.
+    /// Periodically prunes the logs of the share coordinators on this broker.
     pub(crate) async fn keep_pruning(&self, properties: &Properties) {
         let interval_ms = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS);
         loop {
@@ -37,7 +37,7 @@ impl Coordinators<ShareStates> {
             let running: Vec<_> = self.table().keys().copied().collect();
             for index in running {
                 if let Err(code) = self.prune(index).await {
-                    tracing::debug!(%code, %index, "the log of a share coordinator keeps its start");
+                    tracing::debug!(%code, %index, "cannot prune share coordinator log");
                 }
             }
         }
@@ -53,7 +53,7 @@ impl Coordinators<ShareStates> {
             return Ok(());
         }
         let moved = spawn_blocking(move || {
-            // The new start outlives a loss of power, so the snapshots must too.
+            // The new log start offset survives a power loss, so the snapshots must be flushed first.
             partition.flush().map_err(|_| ErrorCode::KafkaStorageError)?;
             let offset = partition.plan_new_start(before.log_end)?;
             partitions
@@ -67,7 +67,7 @@ impl Coordinators<ShareStates> {
 
 impl Kind for ShareStates {
     const TOPIC: &'static str = topic_name::SHARE_GROUP_STATE;
-    /// Updates between two snapshots.
+    /// Number of update records between two snapshots.
     type Settings = i32;
 
     fn empty(updates_per_snapshot: i32) -> Self {
@@ -86,8 +86,8 @@ impl Kind for ShareStates {
         in_batches(records.iter().map(ShareRecord::encode), now, compression)
     }
 
-    fn decode(batch: &RecordBatch, take: &mut dyn FnMut(&ShareRecord)) -> Result<(), BatchError> {
-        read_plain::<Self>(batch, ShareRecord::decode, take)
+    fn decode(batch: &RecordBatch, consume: &mut dyn FnMut(&ShareRecord)) -> Result<(), BatchError> {
+        read_plain::<Self>(batch, ShareRecord::decode, consume)
     }
 
     fn topics_deleted(topics: Vec<(ByteString, TopicId)>) -> Option<StateRequest> {

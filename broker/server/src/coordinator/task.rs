@@ -1,8 +1,9 @@
-//! The task of one coordinator: load the log, then handle, append, replay, and answer once it is committed.
+//! The task of one coordinator. It loads the log. Then, for each request, it runs the state machine, appends and replays the
+//! resulting records, and responds once they are committed.
 //!
-//! It ends when it is told to or when the log refuses it as leader; whoever waits then hears NOT_COORDINATOR, and the
-//! next leader rebuilds the machine from the log. Effects of a step are carried out once its records are committed. They end
-//! with the task, since the next coordinator names them again.
+//! The task stops when it is cancelled or when the broker loses the leadership. Waiting callers then get NOT_COORDINATOR, and the
+//! next leader rebuilds the state machine from the log. The effects of a step are executed once its records are committed. They
+//! are cancelled when the task stops, because the next coordinator produces them again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,41 +21,42 @@ use super::log::{self, Journal};
 use crate::replica::partition::now;
 use crate::runtime::task::spawn_blocking;
 
-/// Requests that wait for a coordinator's attention; more wait in their connections.
+/// Capacity of a coordinator's request queue. Further requests wait in their connections.
 pub(super) const CALLS_MAX: usize = 1024;
-/// Answers that wait for a commit before the coordinator stops to take requests.
+/// Maximum number of responses that wait for a commit. At this limit the coordinator stops accepting requests.
 const PARKED_MAX: usize = 10_000;
-/// Logs that are read at the same time.
+/// Limits the number of logs that are loaded at the same time.
 static LOADS: Semaphore = Semaphore::const_new(4);
 
-/// A request and who waits for its answer.
+/// A request and the channel for its response.
 pub(crate) struct Call<K: Machine> {
     pub(super) request: K::Request,
     pub(super) answer: oneshot::Sender<Result<K::Reply, ErrorCode>>,
 }
 
-/// Carries out what a machine wants to happen elsewhere, until the token shows that its coordinator has ended.
+/// Executes an effect of the state machine. The token is cancelled when the coordinator stops.
 pub(super) type Effects<K> = Arc<dyn Fn(<K as Machine>::Effect, CancellationToken) + Send + Sync>;
 
 /// Returns the newest metadata.
 pub(super) type Images = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
 
-/// Answers that wait until everything below `end` is committed.
+/// Responses that wait until all records below `end` are committed.
 struct Parked<K: Machine> {
     end: Offset,
     until: Instant,
     replies: Vec<(Ticket, K::Reply)>,
 }
 
-/// Effects that wait until everything below `end` is committed, however long that takes.
+/// Effects that wait, without a timeout, until all records below `end` are committed.
 struct Due<K: Machine> {
     end: Offset,
     effects: Vec<K::Effect>,
-    /// They come from a timer that wrote no records. The machine reports them again until they are carried out.
+    /// True if the effects come from a timer that wrote no records. The state machine repeats such effects until they are
+    /// executed.
     is_repeated: bool,
 }
 
-/// What a task needs beside its log.
+/// The inputs of a coordinator task other than its log.
 pub(super) struct Terms<K: Kind> {
     pub(super) settings: Settings<K::Settings>,
     pub(super) effects: Effects<K>,
@@ -63,25 +65,25 @@ pub(super) struct Terms<K: Kind> {
     pub(super) epoch: LeaderEpoch,
 }
 
-/// Runs the coordinator in `journal` until `stop` or until leadership is lost. `ready` becomes true once it serves.
+/// Runs a coordinator until `stop` is cancelled or the leadership is lost. Sets `ready` to true once it serves requests.
 pub(super) async fn run<K: Kind, J: Journal>(
-    journal: J,
-    terms: Terms<K>,
+    coordinator_log: J,
+    context: Terms<K>,
     mut calls: mpsc::Receiver<Call<K>>,
     ready: watch::Sender<bool>,
     stop: CancellationToken,
 ) {
     let _ends_effects = stop.clone().drop_guard();
     let loaded = tokio::select! {
-        loaded = load::<K, J>(journal.clone(), terms.settings.machine.clone()) => loaded,
+        loaded = load::<K, J>(coordinator_log.clone(), context.settings.machine.clone()) => loaded,
         () = stop.cancelled() => return,
     };
     let machine = match loaded {
         Ok(machine) => machine,
-        Err(error) => return tracing::error!(%error, topic = K::TOPIC, "read the log of a coordinator"),
+        Err(error) => return tracing::error!(%error, topic = K::TOPIC, "cannot load coordinator log"),
     };
-    let mut serving = Serving {
-        journal,
+    let mut coordinator = Serving {
+        journal: coordinator_log,
         machine,
         waiting: HashMap::new(),
         parked: VecDeque::new(),
@@ -89,42 +91,42 @@ pub(super) async fn run<K: Kind, J: Journal>(
         next_ticket: 0,
         end: Offset::ZERO,
         started: Instant::now(),
-        settings: terms.settings,
-        effects: terms.effects,
-        image: terms.image,
+        settings: context.settings,
+        effects: context.effects,
+        image: context.image,
         stop: stop.clone(),
     };
-    let now = serving.now();
-    let first = serving.machine.begin(now, terms.epoch);
-    let _ = serving.step(first);
+    let now = coordinator.now();
+    let first = coordinator.machine.begin(now, context.epoch);
+    let _ = coordinator.step(first);
     ready.send_replace(true);
     tokio::select! {
-        () = serving.serve(&mut calls) => {}
+        () = coordinator.serve(&mut calls) => {}
         () = stop.cancelled() => {}
     }
     ready.send_replace(false);
     calls.close();
-    for (_, answer) in serving.waiting.drain() {
-        let _ = answer.send(Err(ErrorCode::NotCoordinator));
+    for (_, reply_sender) in coordinator.waiting.drain() {
+        let _ = reply_sender.send(Err(ErrorCode::NotCoordinator));
     }
     while let Ok(call) = calls.try_recv() {
         let _ = call.answer.send(Err(ErrorCode::NotCoordinator));
     }
 }
 
-async fn load<K: Kind, J: Journal>(journal: J, settings: K::Settings) -> anyhow::Result<K> {
-    let (mut offset, end) = journal.range();
-    // What the last leader wrote and did not commit is committed now, or never was.
-    journal
+async fn load<K: Kind, J: Journal>(coordinator_log: J, settings: K::Settings) -> anyhow::Result<K> {
+    let (mut offset, end) = coordinator_log.range();
+    // The previous leader may have left uncommitted records. Wait until they are committed.
+    coordinator_log
         .committed(end)
         .await
         .map_err(|code| anyhow::anyhow!("{code} before offset {end} was committed"))?;
-    // Only now: too few replicas in sync with this log must not keep others from being read.
+    // Acquired after the wait, so that a log with too few in-sync replicas does not block the loading of other logs.
     let _permit = LOADS.acquire().await?;
     spawn_blocking(move || {
         let mut machine = K::empty(settings);
         while offset < end {
-            let bytes = journal.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
+            let bytes = coordinator_log.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
             match log::replay(bytes, &mut machine)? {
                 Some(next) if next > offset => offset = next,
                 _ => break,
@@ -135,7 +137,7 @@ async fn load<K: Kind, J: Journal>(journal: J, settings: K::Settings) -> anyhow:
     .await?
 }
 
-/// The log refused an append for good: this broker leads no more.
+/// The log rejected an append permanently because this broker is no longer the leader.
 struct Resigned;
 
 struct Serving<K: Kind, J> {
@@ -147,27 +149,28 @@ struct Serving<K: Kind, J> {
     stop: CancellationToken,
     waiting: HashMap<Ticket, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
     parked: VecDeque<Parked<K>>,
-    /// At most one entry is repeated. The others follow from records, such as one decision for each transactional id.
+    /// At most one entry has `is_repeated` set. The others result from records, for example one commit or abort decision per
+    /// transactional id.
     due: VecDeque<Due<K>>,
     next_ticket: u64,
     /// The offset after the last append.
     end: Offset,
-    /// Where the clock of the timers began.
+    /// Origin of the monotonic clock that the timers use.
     started: Instant,
 }
 
 impl<K: Kind, J: Journal> Serving<K, J> {
     async fn serve(&mut self, calls: &mut mpsc::Receiver<Call<K>>) {
         loop {
-            let journal = self.journal.clone();
-            let front = self.parked.front().map(|parked| (parked.end, parked.until));
+            let coordinator_log = self.journal.clone();
+            let front = self.parked.front().map(|pending| (pending.end, pending.until));
             let due = self.due.front().map(|due| due.end);
             let now = self.now();
             let alarm = self.machine.next_deadline().map(|at| instant(at, now));
             let result = tokio::select! {
                 biased;
-                committed = until_committed(&journal, front) => self.release(committed),
-                committed = until_due(&journal, due) => self.carry_out(committed),
+                committed = until_committed(&coordinator_log, front) => self.release(committed),
+                committed = until_due(&coordinator_log, due) => self.carry_out(committed),
                 () = until(alarm) => self.ring(calls).await,
                 call = calls.recv(), if self.parked.len() < PARKED_MAX => match call {
                     Some(call) => self.take(call),
@@ -180,7 +183,8 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         }
     }
 
-    /// The time of day, once the machine has the metadata and knows how that time stands to a clock that nobody sets.
+    /// Returns the wall-clock time. Also updates the state machine's metadata and its offset between wall clock and monotonic
+    /// clock.
     fn now(&mut self) -> Timestamp {
         let now = now();
         let elapsed_ms = i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX);
@@ -189,8 +193,8 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         now
     }
 
-    /// Time has run out for somebody, unless a call says otherwise that came while this broker was held up: connections
-    /// are given a turn, and what they brought is taken first.
+    /// Handles an expired deadline. A request that arrived while this broker was stalled may extend the deadline, so this first
+    /// yields to the connections and handles the queued requests.
     async fn ring(&mut self, calls: &mut mpsc::Receiver<Call<K>>) -> Result<(), Resigned> {
         tokio::task::yield_now().await;
         let room = PARKED_MAX.saturating_sub(self.parked.len());
@@ -210,22 +214,22 @@ impl<K: Kind, J: Journal> Serving<K, J> {
     }
 
     fn take(&mut self, call: Call<K>) -> Result<(), Resigned> {
-        let ticket = Ticket(self.next_ticket);
+        let call_id = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.waiting.insert(ticket, call.answer);
+        self.waiting.insert(call_id, call.answer);
         let now = self.now();
-        let outcome = self.machine.handle(now, ticket, call.request);
+        let outcome = self.machine.handle(now, call_id, call.request);
         self.step(outcome)
     }
 
-    /// Appends, and answers or parks.
+    /// Appends the records of a step, then sends its responses or queues them until the commit.
     fn step(&mut self, outcome: OutcomeOf<K>) -> Result<(), Resigned> {
         if let Err(code) = self.append(&outcome.records) {
-            tracing::warn!(%code, records = outcome.records.len(), "log refused records of a coordinator");
-            for (ticket, _) in outcome.replies {
-                self.answer(ticket, Err(refusal(code)));
+            tracing::warn!(%code, records = outcome.records.len(), "cannot append coordinator records");
+            for (call_id, _) in outcome.replies {
+                self.answer(call_id, Err(refusal(code)));
             }
-            // A disk that is full takes records again when there is room.
+            // A full disk is no reason to resign: appends succeed again once space is free.
             let resigned = matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             return if resigned { Err(Resigned) } else { Ok(()) };
         }
@@ -233,7 +237,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
             self.due.push_back(Due { end: self.end, effects: outcome.effects, is_repeated: false });
         }
         if self.parked.is_empty() && self.journal.is_committed(self.end) {
-            outcome.replies.into_iter().for_each(|(ticket, reply)| self.answer(ticket, Ok(reply)));
+            outcome.replies.into_iter().for_each(|(call_id, reply)| self.answer(call_id, Ok(reply)));
         } else if !outcome.replies.is_empty() {
             let until = Instant::now() + self.settings.commit_timeout;
             self.parked.push_back(Parked { end: self.end, until, replies: outcome.replies });
@@ -241,7 +245,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         Ok(())
     }
 
-    /// Appends and replays batch by batch: where the log refuses one, the machine is as the log has it.
+    /// Appends and replays one batch at a time, so that the state machine still matches the log if a batch is rejected.
     fn append(&mut self, mut records: &[K::Record]) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
@@ -261,7 +265,8 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         Ok(())
     }
 
-    /// Splits the records of a batch above the topic's `max.message.bytes`, as close to the middle as they allow.
+    /// Splits a batch that exceeds the topic's `max.message.bytes` at the allowed position closest to its middle, and appends
+    /// both parts.
     fn append_halves(&mut self, records: &[K::Record]) -> Result<(), ErrorCode> {
         let allowed = (1..records.len()).filter(|at| K::may_split(&records[*at - 1], &records[*at]));
         let at = allowed.min_by_key(|at| at.abs_diff(records.len() / 2)).ok_or(ErrorCode::MessageTooLarge)?;
@@ -269,11 +274,11 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         self.append(&records[at..])
     }
 
-    /// The oldest parked answers may leave, or have waited too long.
+    /// Sends the oldest pending responses, after their records are committed or the wait has failed.
     fn release(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
-        let Some(parked) = self.parked.pop_front() else { return Ok(()) };
-        for (ticket, reply) in parked.replies {
-            self.answer(ticket, committed.map(|()| reply).map_err(refusal));
+        let Some(pending) = self.parked.pop_front() else { return Ok(()) };
+        for (call_id, reply) in pending.replies {
+            self.answer(call_id, committed.map(|()| reply).map_err(refusal));
         }
         match committed.map_err(refusal) {
             Err(ErrorCode::NotCoordinator) => Err(Resigned),
@@ -288,15 +293,15 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         Ok(())
     }
 
-    fn answer(&mut self, ticket: Ticket, reply: Result<K::Reply, ErrorCode>) {
-        if let Some(waiting) = self.waiting.remove(&ticket) {
-            // Nobody listens any more when the connection is gone.
+    fn answer(&mut self, call_id: Ticket, reply: Result<K::Reply, ErrorCode>) {
+        if let Some(waiting) = self.waiting.remove(&call_id) {
+            // The receiver is dropped if the connection has closed.
             let _ = waiting.send(reply);
         }
     }
 }
 
-/// What a client is told when the log refused an append or did not commit it.
+/// Maps the error of a failed append or commit to the error code for the client.
 fn refusal(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
@@ -313,18 +318,18 @@ fn refusal(code: ErrorCode) -> ErrorCode {
     }
 }
 
-async fn until_committed<J: Journal>(journal: &J, front: Option<(Offset, Instant)>) -> Result<(), ErrorCode> {
+async fn until_committed<J: Journal>(coordinator_log: &J, front: Option<(Offset, Instant)>) -> Result<(), ErrorCode> {
     match front {
-        Some((end, until)) => tokio::time::timeout_at(until, journal.committed(end))
+        Some((end, until)) => tokio::time::timeout_at(until, coordinator_log.committed(end))
             .await
             .unwrap_or(Err(ErrorCode::RequestTimedOut)),
         None => std::future::pending().await,
     }
 }
 
-async fn until_due<J: Journal>(journal: &J, end: Option<Offset>) -> Result<(), ErrorCode> {
+async fn until_due<J: Journal>(coordinator_log: &J, end: Option<Offset>) -> Result<(), ErrorCode> {
     match end {
-        Some(end) => journal.committed(end).await,
+        Some(end) => coordinator_log.committed(end).await,
         None => std::future::pending().await,
     }
 }

@@ -1,4 +1,4 @@
-//! The coordinator's task over a log in memory, whose commits and refusals the test decides.
+//! Tests of the coordinator task on an in-memory log. Each test controls when the log commits or rejects appends.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::replica::partition::tests::{lead, mk_partition};
 mod leadership;
 mod limits;
 
-/// A log in memory.
+/// An in-memory coordinator log.
 #[derive(Clone, Default)]
 struct Memory(Arc<Inner>);
 
@@ -33,9 +33,9 @@ struct Memory(Arc<Inner>);
 struct Inner {
     batches: Mutex<Vec<RecordBatch>>,
     refusal: Mutex<Option<ErrorCode>>,
-    /// As many batches are taken before one is refused.
+    /// Number of batches that are accepted before the log starts to reject appends.
     refuses_after: Mutex<usize>,
-    /// Number of appends that failed with `refusal`.
+    /// Number of appends that failed with `rejection`.
     refusals: watch::Sender<usize>,
     /// The topic's `max.message.bytes`.
     batch_bytes_max: Mutex<Option<usize>>,
@@ -49,9 +49,9 @@ impl Memory {
         self.0.batches.lock().unwrap().last().map_or(Offset::ZERO, |batch| batch.header().last_offset() + 1)
     }
 
-    fn hold(&self, holds: bool) {
-        self.0.holds.send_replace(holds);
-        if !holds {
+    fn hold(&self, paused: bool) {
+        self.0.holds.send_replace(paused);
+        if !paused {
             self.0.high_watermark.send_replace(self.end());
         }
     }
@@ -103,7 +103,7 @@ impl Journal for Memory {
     }
 }
 
-/// Starts a coordinator; yields how to reach it and how to end it.
+/// Starts a coordinator. Returns its request channel and its cancellation token.
 async fn start(memory: &Memory) -> (mpsc::Sender<Call<Coordinator>>, CancellationToken) {
     start_with(memory, Duration::from_secs(30)).await
 }
@@ -117,7 +117,7 @@ async fn start_with(
     (calls, stop)
 }
 
-/// The same without waiting for its log to be read.
+/// Starts a coordinator without waiting until its log is loaded.
 fn begin(
     memory: &Memory,
     commit_timeout: Duration,
@@ -128,7 +128,7 @@ fn begin(
         ..GroupSettings::default()
     };
     let settings = Settings { machine: groups, commit_timeout, compression: Compression::None };
-    let terms = Terms {
+    let context = Terms {
         settings,
         effects: Arc::new(|never, _| match never {}),
         image: Arc::new(Arc::default),
@@ -137,7 +137,7 @@ fn begin(
     let (calls, received) = mpsc::channel(CALLS_MAX);
     let (serves, ready) = watch::channel(false);
     let stop = CancellationToken::new();
-    tokio::spawn(task::run(memory.clone(), terms, received, serves, stop.clone()));
+    tokio::spawn(task::run(memory.clone(), context, received, serves, stop.clone()));
     (calls, stop, ready)
 }
 
@@ -156,7 +156,7 @@ async fn logs_that_cannot_be_committed_keep_no_other_from_being_read() {
     tokio::task::yield_now().await;
     let memory = Memory::default();
     let started = tokio::time::timeout(Duration::from_secs(30), start(&memory));
-    started.await.expect("it waits for none of the others");
+    started.await.expect("the coordinator loads without waiting for the other logs");
     stuck.iter().for_each(|(_, stop, _)| stop.cancel());
 }
 
@@ -228,7 +228,7 @@ async fn offsets_outlive_the_coordinator() {
     assert_eq!(fetch(&calls).await, [Offset(7)]);
 }
 
-/// What Apache Kafka writes for a transaction: the offset, and the marker of its end.
+/// Appends the records that Apache Kafka writes for a transaction: the offset commit and the end marker.
 fn transaction(memory: &Memory, offset: i64, end: Option<ControlRecordType>) {
     let (producer, epoch) = (ProducerId(3), ProducerEpoch(0));
     let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
@@ -328,11 +328,11 @@ async fn what_the_log_took_of_a_refused_request_counts_before_a_restart_and_afte
     memory.refuse(Some(ErrorCode::KafkaStorageError));
     *memory.0.refuses_after.lock().unwrap() = 1;
     assert_eq!(ask(&calls, Request::Commit(large)).await, Err(ErrorCode::NotCoordinator));
-    let taken = fetch(&calls).await;
-    assert!(!taken.is_empty() && taken.len() < 300, "{}", taken.len());
+    let appended = fetch(&calls).await;
+    assert!(!appended.is_empty() && appended.len() < 300, "{}", appended.len());
     stop.cancel();
     let (calls, _stop) = start(&memory).await;
-    assert_eq!(fetch(&calls).await, taken);
+    assert_eq!(fetch(&calls).await, appended);
 }
 
 #[tokio::test]
@@ -340,7 +340,7 @@ async fn lost_leadership_answers_everybody_who_waits() {
     let memory = Memory::default();
     let (calls, _stop) = start(&memory).await;
     let Ok(Reply::Join(Ok(joined))) = ask(&calls, join("leader")).await else { panic!("admitted") };
-    let parked = tokio::spawn({
+    let pending = tokio::spawn({
         let calls = calls.clone();
         async move { ask(&calls, join("follower")).await }
     });
@@ -349,7 +349,7 @@ async fn lost_leadership_answers_everybody_who_waits() {
     memory.refuse(Some(ErrorCode::NotLeaderOrFollower));
     let committed = Request::Commit(CommitOffsets { caller: caller(&joined), ..offsets(8) });
     assert_eq!(ask(&calls, committed).await, Err(ErrorCode::NotCoordinator));
-    assert_eq!(parked.await.unwrap(), Err(ErrorCode::NotCoordinator));
+    assert_eq!(pending.await.unwrap(), Err(ErrorCode::NotCoordinator));
     assert_eq!(ask(&calls, heartbeat()).await, Err(ErrorCode::NotCoordinator));
 }
 
@@ -373,7 +373,7 @@ async fn heartbeat_that_comes_with_the_alarm_keeps_the_member() {
         ask(&calls, Request::Heartbeat(caller(&joined))).await
     });
     tokio::task::yield_now().await;
-    // As if the process had been stopped: everything that became due meanwhile is due at once.
+    // Simulates a paused process: all timers that expired during the pause fire at the same time.
     std::thread::sleep(Duration::from_millis(1_100));
     assert_eq!(heartbeat.await.unwrap(), Ok(Reply::Heartbeat(Ok(()))));
 }
@@ -381,19 +381,19 @@ async fn heartbeat_that_comes_with_the_alarm_keeps_the_member() {
 #[tokio::test]
 async fn log_of_a_coordinator_goes_on_with_its_leader_in_another_epoch() {
     let partition = mk_partition(&MemDisk::new(), |_| {});
-    let led = Led::new(partition.clone(), LeaderEpoch(0));
+    let leader_log = Led::new(partition.clone(), LeaderEpoch(0));
     let mut batch = BatchBuilder::default();
     batch.push(NewRecord::default());
     let batch = batch.build();
-    let end = led.append(&batch, AppendOrigin::Coordinator).unwrap();
+    let end = leader_log.append(&batch, AppendOrigin::Coordinator).unwrap();
     lead(&partition, 1, &[1]);
-    assert_eq!(led.committed(end).await, Ok(()));
-    assert_eq!(led.append(&batch, AppendOrigin::Coordinator), Ok(end + 1));
-    assert!(led.read(end).is_ok());
+    assert_eq!(leader_log.committed(end).await, Ok(()));
+    assert_eq!(leader_log.append(&batch, AppendOrigin::Coordinator), Ok(end + 1));
+    assert!(leader_log.read(end).is_ok());
     lead(&partition, 3, &[1]);
-    let refusal = ErrorCode::NotLeaderOrFollower;
-    assert_eq!(led.committed(end).await, Err(refusal), "another may have led in epoch 2");
-    assert_eq!((led.append(&batch, AppendOrigin::Coordinator), led.read(end)), (Err(refusal), Err(refusal)));
+    let rejection = ErrorCode::NotLeaderOrFollower;
+    assert_eq!(leader_log.committed(end).await, Err(rejection), "another broker may have been the leader in epoch 2");
+    assert_eq!((leader_log.append(&batch, AppendOrigin::Coordinator), leader_log.read(end)), (Err(rejection), Err(rejection)));
 }
 
 #[test]

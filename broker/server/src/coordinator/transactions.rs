@@ -1,4 +1,4 @@
-//! Coordinators of transactions, in `__transaction_state`.
+//! Transaction coordinators, which store their state in `__transaction_state`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Starts the console of this process on a thread of its own, so that no page holds up a client.
+//! Starts the console on a dedicated thread, so that rendering pages never delays Kafka clients.
 
 use std::sync::Arc;
 
@@ -15,20 +15,21 @@ mod view;
 
 use view::BrokerView;
 
-/// Clients come first, and the console still gets a tenth of a busy core.
+/// Nice value of the console thread. Clients have priority, and the console still gets a tenth of a busy core.
 const NICENESS: i32 = 10;
 
-/// Serves the console until `stop`, if it has an address. The broker goes on without a console that cannot start.
+/// Serves the console until `stop` is cancelled, if it has an address. If the console cannot start, the broker continues without
+/// it.
 pub(crate) fn start(broker: &Arc<Broker>, stop: &CancellationToken) {
     let listen = broker.config.console.listen.as_deref().map(str::trim).filter(|listen| !listen.is_empty());
     if let Some(Err(error)) = listen.map(|listen| serve(broker, listen, stop.clone())) {
-        tracing::warn!("no console: {error:#}");
+        tracing::warn!("cannot start the console: {error:#}");
     }
 }
 
 fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow::Result<()> {
     let config = &broker.config;
-    let Some(surveyor) = local_client::admin(config) else { return Ok(()) };
+    let Some(stats_client) = local_client::admin(config) else { return Ok(()) };
     let listener = Arc::new(listener(config)?.clone());
     let registry = config.console.schema_registry.as_deref().map(str::trim).filter(|url| !url.is_empty());
     let settings = Settings {
@@ -42,9 +43,9 @@ fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow:
     tracing::info!(address = %socket.local_addr()?, listener = &*listener.name, "serving the console");
     let view = Box::new(BrokerView { broker: broker.clone(), listener });
     let served = async move {
-        // On Linux each thread has its own value.
+        // On Linux, the nice value applies only to the calling thread.
         rustix::process::nice(NICENESS).ok();
-        let served = milena_console::serve(socket, settings, view, surveyor);
+        let served = milena_console::serve(socket, settings, view, stats_client);
         if let Some(Err(error)) = stop.run_until_cancelled(served).await {
             tracing::error!(%error, "the console failed");
         }
@@ -52,27 +53,27 @@ fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow:
     Ok(task::run_apart("console", served)?)
 }
 
-/// The listener at which the console acts for its users. An open listener beside one that asks for certificates may be a door for
-/// administrators, so the console takes it only by name.
+/// Selects the listener that the console uses for its users' requests. If another listener requires client certificates, an
+/// unauthenticated listener may be reserved for administrators. The console then uses it only if it is configured explicitly.
 fn listener(config: &Config) -> anyhow::Result<&Listener> {
-    let of_clients = || config.listeners.iter().filter(|listener| !listener.is_controller);
+    let client_listeners = || config.listeners.iter().filter(|listener| !listener.is_controller);
     let needs_certificate = |listener: &Listener| config.security.needs_certificate(&listener.name);
     if let Some(name) = config.console.listener.as_deref().map(str::trim).filter(|name| !name.is_empty()) {
-        let named = of_clients().find(|listener| listener.name.eq_ignore_ascii_case(name));
+        let named = client_listeners().find(|listener| listener.name.eq_ignore_ascii_case(name));
         let named =
-            named.with_context(|| format!("MILENA_CONSOLE_LISTENER: clients have no listener {name}"))?;
+            named.with_context(|| format!("MILENA_CONSOLE_LISTENER: there is no client listener {name}"))?;
         ensure!(
             named.protocol.has_login() || !needs_certificate(named),
-            "MILENA_CONSOLE_LISTENER: the users of {name} show certificates, which a browser cannot pass on"
+            "MILENA_CONSOLE_LISTENER: {name} requires client certificates, which the console cannot forward from a browser"
         );
         return Ok(named);
     }
-    // Its addresses are sure to be reached from here; those for clients outside may not be.
-    let between = of_clients().find(|listener| *listener.name == *config.inter_broker_listener());
-    let with_logins = between.into_iter().chain(of_clients()).find(|listener| listener.protocol.has_login());
-    let is_open = config.access.is_none() && !of_clients().any(needs_certificate);
-    with_logins.or(between.filter(|_| is_open)).context(
-        "this broker asks for certificates or permissions, and no listener has logins: add one with SASL, or name an open one in \
+    // Prefer the inter-broker listener. Its addresses are reachable from this broker, but those of external listeners may not be.
+    let inter_broker = client_listeners().find(|listener| *listener.name == *config.inter_broker_listener());
+    let with_sasl = inter_broker.into_iter().chain(client_listeners()).find(|listener| listener.protocol.has_login());
+    let is_open = config.access.is_none() && !client_listeners().any(needs_certificate);
+    with_sasl.or(inter_broker.filter(|_| is_open)).context(
+        "this broker requires certificates or ACLs but has no SASL listener: add one, or set an unauthenticated listener in \
          MILENA_CONSOLE_LISTENER",
     )
 }

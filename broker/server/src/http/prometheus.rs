@@ -1,6 +1,7 @@
-//! The page that Prometheus asks for: everything that was counted ([`crate::metrics`]), and what the broker knows at the moment.
+//! Renders the Prometheus metrics page: the recorded metrics ([`crate::metrics`]) and the broker's current state.
 //!
-//! It is bounded: an API shows itself with its first request, and topics and partitions up to [`partitions::PARTITIONS_MAX`].
+//! The page size is bounded. An API appears only after its first request, and at most [`partitions::PARTITIONS_MAX`] partitions
+//! are listed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,15 +28,16 @@ mod state;
 pub(crate) use end_offsets::Ends;
 use groups::Groups;
 
-/// Scrapes that run at the same time; others wait. Each uses a blocking thread, also after its client has disconnected.
+/// Maximum number of concurrent scrapes; further scrapes wait. Each one uses a blocking thread, even after its client has
+/// disconnected.
 const SCRAPES_MAX: usize = 4;
 
 const SYNC_TIME: Family = family(
     "milena_fsync_time_seconds",
-    "Making files and folders durable: logs, the metadata log, checkpoints, snapshots",
+    "Time to fsync files and directories: logs, the metadata log, checkpoints and snapshots",
 );
 
-/// The text exposition of every series of `dialect`. `broker` is absent until it is recovered. May wait for a partition's
+/// Renders all series of `dialect` in the text format. `broker` is `None` until recovery is complete. May wait for a partition's
 /// lock.
 pub(crate) async fn render(
     metrics: Metrics,
@@ -61,18 +63,18 @@ pub(crate) async fn render(
     .await?
 }
 
-/// Whose names the series have.
+/// The set of metrics that a page contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Ours.
+    /// All Milena metrics.
     Milena,
-    /// Those of kafka_exporter.
+    /// Metrics with the names that kafka_exporter uses.
     KafkaExporter,
-    /// Ours, and of certificates alone.
+    /// Only Milena's certificate metrics.
     Certificates,
 }
 
-/// One page in the making.
+/// The data of one scrape.
 struct Scrape {
     metrics: Metrics,
     broker: Option<Arc<Broker>>,

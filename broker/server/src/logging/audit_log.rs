@@ -1,6 +1,6 @@
-//! The output of the audit log, and which uses of topics stand in it already.
+//! The audit log writer. It also tracks which topic uses were already logged in the current hour.
 //!
-//! A line that the output does not take is lost and counted, as of the ordinary log.
+//! As in the normal log, a line that cannot be written is dropped and counted.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::Write as _;
@@ -15,23 +15,23 @@ use serde::Serialize;
 use super::file::LogFile;
 use super::output::Output;
 
-/// Uses of topics that are remembered until the hour is over. Further ones are counted as lost lines.
+/// Maximum number of topic uses that are tracked per hour. Further uses are counted as lost lines.
 const USES_MAX: usize = 100_000;
 const SECONDS_PER_HOUR: u64 = 3600;
 
-/// Where audit lines go; clones share it. By default there is no audit log.
+/// A handle to the audit log. Clones share the log. The default value is a disabled log.
 #[derive(Debug, Clone, Default)]
 pub struct AuditLog(Option<Arc<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
     output: Output,
-    /// Principals without lines, such as `User:prober`.
+    /// Principals that are not audited, such as `User:prober`.
     excluded: BTreeSet<String>,
     uses: Mutex<Uses>,
 }
 
-/// A principal, a topic, and Kafka's number of an operation.
+/// A principal, a topic, and Kafka's code for an operation.
 type Use = (ByteString, ByteString, i8);
 
 /// The topics that were used in the current hour.
@@ -43,7 +43,8 @@ struct Uses {
 }
 
 impl AuditLog {
-    /// Opens the log at `target`: a file, or `stdout`. `excluded` names principals, with semicolons between them.
+    /// Opens the log at `target`, which is a file path or `stdout`. `excluded` is a semicolon-separated list of principals that
+    /// are not audited.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -61,12 +62,12 @@ impl AuditLog {
         self.0.is_some()
     }
 
-    /// Lines that were lost so far.
+    /// Returns the number of lost lines.
     pub(crate) fn lost_lines(&self) -> u64 {
         self.0.as_ref().map_or(0, |log| log.output.lost() + log.uses().lost)
     }
 
-    /// Waits a moment for the last lines to be written.
+    /// Waits briefly for the buffered lines to be written.
     pub(crate) fn drain(&self) {
         if let Some(log) = &self.0 {
             log.output.drain(super::LAST_WORDS_PATIENCE);
@@ -82,7 +83,7 @@ impl AuditLog {
         }
     }
 
-    /// Whether a use is the first of its kind in this hour.
+    /// Records a topic use. Returns true if this use has not occurred yet in the current hour.
     pub(crate) fn is_new(&self, used: Use) -> bool {
         let Some(log) = &self.0 else { return false };
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

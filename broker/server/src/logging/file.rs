@@ -1,4 +1,4 @@
-//! The file of the audit log. It is opened anew once another program has renamed or removed it, as `logrotate` does.
+//! The audit log file. It is reopened if another program, such as `logrotate`, renames or removes it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// The owner reads and writes, the group reads.
 const MODE: u32 = 0o640;
 
-/// A file that grows at its end.
+/// An append-only log file.
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
@@ -21,7 +21,7 @@ impl LogFile {
         Ok(Self { path: path.to_owned(), file })
     }
 
-    /// Whether the path still leads to the open file.
+    /// Returns true if the path still refers to the open file.
     fn is_in_place(&self) -> io::Result<bool> {
         let (found, open) = (fs::metadata(&self.path), self.file.metadata()?);
         Ok(found.is_ok_and(|found| (found.dev(), found.ino()) == (open.dev(), open.ino())))
@@ -47,14 +47,14 @@ mod tests {
 
     #[test]
     fn renamed_file_is_followed_by_a_new_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, former) = (folder.path().join("audit.log"), folder.path().join("audit.log.1"));
+        let dir = tempfile::tempdir().unwrap();
+        let (path, rotated) = (dir.path().join("audit.log"), dir.path().join("audit.log.1"));
         let mut log = LogFile::open(&path).unwrap();
         log.write_all(b"one\n").unwrap();
-        fs::rename(&path, &former).unwrap();
+        fs::rename(&path, &rotated).unwrap();
         log.write_all(b"two\n").unwrap();
         assert_eq!(
-            (fs::read(&former).unwrap(), fs::read(&path).unwrap()),
+            (fs::read(&rotated).unwrap(), fs::read(&path).unwrap()),
             (b"one\n".to_vec(), b"two\n".to_vec())
         );
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, MODE);

@@ -1,7 +1,7 @@
-//! The way of log lines to an output that may be full, gone or stalled.
+//! Non-blocking log output, for a destination that may be full, closed or stalled.
 //!
-//! Whoever logs puts a line into a bounded buffer and goes on; one thread writes the buffer out. A line that finds no
-//! room, or that the output refuses, is lost and counted, and the log says so once the output takes lines again.
+//! A logging thread appends its line to a bounded buffer and continues. One writer thread writes the buffer to the output. A line
+//! is dropped and counted if the buffer is full or the write fails. A warning reports the loss when the output works again.
 
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,19 +9,19 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Bytes of lines that wait to be written; further lines are lost.
+/// Maximum number of buffered bytes. Further lines are dropped.
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
-/// Pause before an output that takes nothing at the moment is tried again.
+/// Delay before a write is retried after `WouldBlock`.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Where log lines go. Clones share it, and writing never fails nor waits for the output.
+/// A handle to the log buffer. Clones share the buffer. A write never fails and never waits for the output.
 #[derive(Debug, Clone)]
 pub(super) struct Output(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     buffer: Mutex<Buffer>,
-    /// The buffer was filled, or written out.
+    /// Signalled when lines are added to the buffer or have been written.
     changed: Condvar,
     lost: AtomicU64,
 }
@@ -29,7 +29,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Buffer {
     lines: Vec<u8>,
-    /// The thread holds lines that are not written yet.
+    /// True while the writer thread holds lines that it has not written yet.
     is_writing: bool,
 }
 
@@ -42,21 +42,21 @@ impl Output {
         Ok(output)
     }
 
-    /// How many lines were lost.
+    /// Returns the number of lost lines.
     pub(super) fn lost(&self) -> u64 {
         self.0.lost.load(Ordering::Relaxed)
     }
 
-    /// Waits until every line is written, `patience` at most.
-    pub(super) fn drain(&self, patience: Duration) {
+    /// Waits until all lines are written, at most `timeout`.
+    pub(super) fn drain(&self, timeout: Duration) {
         let is_busy = |buffer: &mut Buffer| buffer.is_writing || !buffer.lines.is_empty();
-        // The lines that are left over are lost with the process.
-        drop(self.0.changed.wait_timeout_while(self.0.lock(), patience, is_busy));
+        // Lines that remain after the timeout are lost when the process exits.
+        drop(self.0.changed.wait_timeout_while(self.0.lock(), timeout, is_busy));
     }
 }
 
 impl Write for Output {
-    /// Takes whole lines.
+    /// Buffers `lines`, which must consist of whole lines.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         self.0.put(lines);
         Ok(lines.len())
@@ -84,14 +84,14 @@ impl Shared {
     }
 
     fn write_out(&self, mut target: impl Write) {
-        let mut told = 0;
+        let mut reported = 0;
         loop {
             let lines = self.take();
-            let refused = write_all(&mut target, &lines);
-            let lost = self.lost.fetch_add(count(refused), Ordering::Relaxed);
-            if refused.is_empty() && lost > told {
-                tracing::warn!(lines = lost - told, "log lines were lost, the output did not take them");
-                told = lost;
+            let unwritten = write_all(&mut target, &lines);
+            let lost = self.lost.fetch_add(count(unwritten), Ordering::Relaxed);
+            if unwritten.is_empty() && lost > reported {
+                tracing::warn!(lines = lost - reported, "dropped log lines that could not be written");
+                reported = lost;
             }
             self.lock().is_writing = false;
             self.changed.notify_all();
@@ -107,7 +107,7 @@ impl Shared {
     }
 }
 
-/// Writes `bytes` and yields what the target refused.
+/// Writes `bytes` and returns the part that could not be written.
 fn write_all<'a>(target: &mut impl Write, mut bytes: &'a [u8]) -> &'a [u8] {
     while !bytes.is_empty() {
         match target.write(bytes) {
@@ -133,7 +133,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// Writes what it is told to: each write waits for its result.
+    /// A writer that the test controls. Each write blocks until the test sends its result.
     struct Told {
         results: Receiver<io::Result<()>>,
         written: Sender<Vec<u8>>,
@@ -152,36 +152,36 @@ mod tests {
     }
 
     fn told() -> (Output, Sender<io::Result<()>>, Receiver<Vec<u8>>) {
-        let ((tell, results), (written, read)) = (channel(), channel());
-        (Output::to(Told { results, written }).expect("a thread"), tell, read)
+        let ((result_sender, results), (written, read)) = (channel(), channel());
+        (Output::to(Told { results, written }).expect("a thread"), result_sender, read)
     }
 
     #[test]
     fn stalled_output_holds_nobody_up_and_costs_bounded_memory() {
-        let (mut output, tell, written) = told();
+        let (mut output, result_sender, written) = told();
         let line = [vec![b'x'; 1023], vec![b'\n']].concat();
         let offered = 3 * BUFFER_BYTES_MAX / line.len();
         for _ in 0..offered {
             output.write_all(&line).expect("a write never fails");
         }
         assert!(output.0.lock().lines.len() <= BUFFER_BYTES_MAX);
-        // The rest is written once the output goes on.
-        drop(tell);
+        // The buffered lines are written when the output resumes.
+        drop(result_sender);
         output.drain(PATIENCE);
         let bytes: usize = written.try_iter().map(|chunk| chunk.len()).sum();
-        assert_eq!(bytes / line.len() + usize::try_from(output.lost()).expect("few"), offered);
+        assert_eq!(bytes / line.len() + usize::try_from(output.lost()).expect("the count fits in usize"), offered);
         assert!(output.lost() > 0 && bytes >= BUFFER_BYTES_MAX);
     }
 
     #[test]
     fn refused_lines_are_counted_and_later_ones_are_written() {
-        let (mut output, tell, written) = told();
-        tell.send(Err(ErrorKind::StorageFull.into())).expect("the thread writes");
+        let (mut output, result_sender, written) = told();
+        result_sender.send(Err(ErrorKind::StorageFull.into())).expect("the thread writes");
         output.write_all(b"one\n").expect("a write never fails");
         output.drain(PATIENCE);
         assert_eq!(output.lost(), 1);
-        tell.send(Err(ErrorKind::WouldBlock.into())).expect("the thread writes");
-        tell.send(Ok(())).expect("the thread writes");
+        result_sender.send(Err(ErrorKind::WouldBlock.into())).expect("the thread writes");
+        result_sender.send(Ok(())).expect("the thread writes");
         output.write_all(b"two\n").expect("a write never fails");
         assert_eq!(written.recv().expect("a line"), b"two\n");
         assert_eq!(output.lost(), 1);

@@ -1,8 +1,9 @@
-//! Addresses that clients are told and that change while the broker runs: load balancers and nodes give them.
+//! Advertised addresses that change while the broker runs, such as the addresses of load balancers and nodes.
 //!
-//! The key `advertised.listeners.file` names a properties file, one for all brokers of a cluster. Its lines are
-//! `<node id>.<LISTENER>=host:port`; such a line wins over `advertised.listeners`, which keeps the host where the line has a port
-//! alone. While a line has no address, clients are not told of the listener. The broker looks at the file every [`PAUSE`], and registers again when its own lines changed.
+//! `advertised.listeners.file` names a properties file that all brokers of a cluster share. Each line has the form `<node
+//! id>.<LISTENER>=host:port` and overrides `advertised.listeners`. If a line has only a port, the host from
+//! `advertised.listeners` is kept. If a line has no address, the listener is not advertised. The broker reads the file every
+//! [`PAUSE`] and registers again when its own lines change.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -17,56 +18,56 @@ use tokio::sync::watch;
 
 use crate::runtime::task;
 
-/// Between two looks at the file.
+/// Interval between two reads of the file.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Bytes of the file; more are refused.
+/// Maximum file size. Larger files are rejected.
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// Host and port by the name of the listener; none while there is no address.
+/// Host and port by listener name. The value is `None` while the listener has no address.
 type Told = BTreeMap<String, Option<(String, u16)>>;
 
-/// The addresses of this broker, as they change.
+/// The current advertised addresses of this broker.
 #[derive(Debug, Clone)]
 pub(crate) struct Addresses(watch::Receiver<Told>);
 
 impl Addresses {
-    /// Reads the file, if there is one, and follows it from then on.
+    /// Reads the file, if one is configured, and starts a task that watches it for changes.
     pub(crate) fn follow(file: Option<&PathBuf>, node_id: NodeId) -> anyhow::Result<Self> {
         let Some(file) = file.cloned() else { return Ok(Self(watch::channel(Told::new()).1)) };
-        let (tell, told) = watch::channel(read(&file, node_id)?);
+        let (sender, receiver) = watch::channel(read(&file, node_id)?);
         task::keep("addresses", async move {
             let mut failed = false;
-            while !tell.is_closed() {
+            while !sender.is_closed() {
                 tokio::time::sleep(PAUSE).await;
                 let path = file.clone();
                 let Ok(read) = task::spawn_blocking(move || read(&path, node_id)).await else { return };
                 match read {
                     Ok(next) => {
                         failed = false;
-                        tell.send_if_modified(|current| std::mem::replace(current, next) != *current);
+                        sender.send_if_modified(|current| std::mem::replace(current, next) != *current);
                     }
                     Err(error) if !failed => {
                         failed = true;
-                        tracing::warn!("{error:#}; the last addresses stay");
+                        tracing::warn!("{error:#}; keeping the previous addresses");
                     }
                     Err(_) => {}
                 }
             }
         });
-        Ok(Self(told))
+        Ok(Self(receiver))
     }
 
-    /// Resolves when they have changed; never where there is no file.
+    /// Waits until the addresses change. Never completes if no file is configured.
     pub(crate) async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// `listeners` as clients are told of them.
+    /// Returns `listeners` with the addresses from the file. Omits listeners that have no address yet.
     pub(crate) fn apply(&self, listeners: &[Listener]) -> Vec<Listener> {
-        let told = self.0.borrow();
-        let apply = |listener: &Listener| match told.get(&*listener.name) {
+        let addresses = self.0.borrow();
+        let apply = |listener: &Listener| match addresses.get(&*listener.name) {
             None => Some(listener.clone()),
             Some(None) => None,
             Some(Some((host, port))) => {
@@ -114,12 +115,12 @@ mod tests {
 
     #[test]
     fn a_broker_reads_its_own_lines() {
-        let told =
+        let addresses =
             read_text("0.outer=a:1\n1.outer = b.example.org:9094 \n11.outer=c:2\n1.V6=[::1]:5\n1.later=\n");
         let address = |host: &str, port| Some((host.to_owned(), port));
         let expected =
             [("OUTER", address("b.example.org", 9094)), ("V6", address("::1", 5)), ("LATER", None)];
-        assert_eq!(told.unwrap(), expected.map(|(name, address)| (name.to_owned(), address)).into());
+        assert_eq!(addresses.unwrap(), expected.map(|(name, address)| (name.to_owned(), address)).into());
         for text in ["1.a=b", "1.a=b:0", "1.a=b:70000"] {
             assert!(read_text(text).is_err(), "{text}");
         }
@@ -128,8 +129,8 @@ mod tests {
 
     #[test]
     fn clients_are_told_of_listeners_that_have_an_address() {
-        let told = read_text("1.OUTER=b:2\n1.LATER=\n1.NODE=:3").unwrap();
-        let addresses = Addresses(watch::channel(told).1);
+        let configured_addresses = read_text("1.OUTER=b:2\n1.LATER=\n1.NODE=:3").unwrap();
+        let addresses = Addresses(watch::channel(configured_addresses).1);
         let listener = |name: &'static str, host: &'static str, port| Listener {
             name: name.into(),
             host: host.into(),

@@ -1,8 +1,8 @@
-//! The cluster id of a broker that was given none: that of the controllers it is pointed at. Kafka's sample files name
-//! no cluster, and its `kafka-storage format` writes the id into each directory; here a directory formats itself.
+//! Fetches the cluster id from the controllers if none is configured. Kafka's sample configuration files contain no cluster id,
+//! because `kafka-storage format` writes it into each directory. Milena formats directories automatically.
 //!
-//! Only a process that is no controller asks, and only until its directory is formatted. A controller without a cluster
-//! id forms a cluster of its own.
+//! Only a node without the controller role fetches the id, and only until its directory is formatted. A controller without a
+//! cluster id creates a new cluster.
 
 use std::time::Duration;
 
@@ -16,24 +16,24 @@ use crate::config::dialer;
 
 /// The endpoint type of controllers (KIP-919).
 const CONTROLLERS: i8 = 2;
-/// Longest wait for one controller.
+/// Timeout for each controller.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before all of them are asked again.
+/// Pause before the controllers are tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Whether this process has to ask.
+/// Returns true if this node must fetch the cluster id from a controller.
 pub(crate) fn is_missing(config: &Config, disk: &dyn Disk) -> bool {
-    // A directory that cannot be read is named by whoever formats it.
+    // An unreadable directory is reported later, by the code that formats it.
     let is_formatted = !matches!(MetaProperties::read(disk, &config.metadata_dir), Ok(None));
     config.cluster_id.is_none() && !config.roles.is_controller && !is_formatted
 }
 
-/// Asks the controllers in turn until one answers.
+/// Requests the cluster id from each controller in turn until one responds.
 pub(crate) async fn learn(config: &Config) -> ByteString {
     let controllers = config.voters.addresses();
     let options = Options { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..Options::default() };
     let dialer = dialer::dialer(config, &config.controller_listener_name(), options);
-    let mut is_told = false;
+    let mut is_logged = false;
     loop {
         for (host, port) in &controllers {
             match ask(&dialer, &address(host, port)).await {
@@ -41,9 +41,9 @@ pub(crate) async fn learn(config: &Config) -> ByteString {
                     tracing::info!(%cluster_id, %host, port, "joining the cluster of this controller");
                     return cluster_id;
                 }
-                Err(error) if !is_told => {
-                    is_told = true;
-                    tracing::info!(%error, "no cluster id is configured: waiting for a controller to ask for it");
+                Err(error) if !is_logged => {
+                    is_logged = true;
+                    tracing::info!(%error, "no cluster id is configured; waiting for a controller to provide it");
                 }
                 Err(_) => {}
             }
@@ -55,10 +55,10 @@ pub(crate) async fn learn(config: &Config) -> ByteString {
 async fn ask(dialer: &Dialer, address: &str) -> Result<ByteString, ClientError> {
     let connection = dialer.dial(address).await?;
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..DescribeClusterRequest::default() };
-    let described = connection.send(&request).await?;
-    if described.error_code == 0 && !described.cluster_id.is_empty() {
-        return Ok(described.cluster_id);
+    let response = connection.send(&request).await?;
+    if response.error_code == 0 && !response.cluster_id.is_empty() {
+        return Ok(response.cluster_id);
     }
-    let reason = format!("no controller answers there (error {})", described.error_code);
+    let reason = format!("the address did not respond as a controller (error {})", response.error_code);
     Err(ClientError::Dial { address: address.to_owned(), reason })
 }

@@ -1,6 +1,7 @@
-//! This process as a controller of its cluster: the metadata says where it is reached and what it supports (KIP-919).
+//! Registers this node as a controller, so that the metadata has its endpoints and supported features (KIP-919).
 //!
-//! A controller that the metadata does not name as it is tells the active one, which may be itself, until it does.
+//! While the registration in the metadata is missing or outdated, the node sends it to the active controller, which may be the
+//! node itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,10 @@ use crate::config::Config;
 use crate::quorum::QuorumHandle;
 use crate::rpc::controller_channel::ControllerChannel;
 
-/// Pause after a refusal, and longest wait for the metadata to show what was agreed to.
+/// Pause after a rejected registration. Also the maximum wait for an accepted registration to appear in the metadata.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped.
+/// Keeps the registration up to date. Runs until the future is dropped.
 pub(crate) async fn keep_registered(
     config: Arc<Config>,
     quorum: QuorumHandle,
@@ -34,15 +35,15 @@ pub(crate) async fn keep_registered(
     };
     loop {
         quorum.committed_where(is_missing).await;
-        let refusal = match controller.send(&own).await {
-            Ok(answer) if answer.error_code == 0 => {
+        let rejection = match controller.send(&own).await {
+            Ok(response) if response.error_code == 0 => {
                 timeout(RETRY_PAUSE, quorum.committed_where(|image| !is_missing(image))).await.ok();
                 continue;
             }
-            Ok(answer) => ErrorCode::from(answer.error_code).to_string(),
+            Ok(response) => ErrorCode::from(response.error_code).to_string(),
             Err(error) => error.to_string(),
         };
-        tracing::warn!(refusal, "this controller is not registered yet");
+        tracing::warn!(rejection, "this controller is not registered yet");
         sleep(RETRY_PAUSE).await;
     }
 }
@@ -69,13 +70,13 @@ fn registration(config: &Config) -> ControllerRegistrationRequest {
     }
 }
 
-/// Whether the metadata says of a controller what it says of itself. Processes of one node need not be told apart.
+/// Returns true if the registration in the metadata matches this controller. The incarnation id is ignored.
 fn is_same(known: &RegisterControllerRecord, own: &ControllerRegistrationRequest) -> bool {
-    let of_known = known.end_points.iter().map(|at| (&at.name, &at.host, at.port));
-    let of_own = own.listeners.iter().map(|at| (&at.name, &at.host, at.port));
-    let levels_of_known =
+    let known_endpoints = known.end_points.iter().map(|at| (&at.name, &at.host, at.port));
+    let own_endpoints = own.listeners.iter().map(|at| (&at.name, &at.host, at.port));
+    let known_levels =
         known.features.iter().map(|f| (&f.name, f.min_supported_version, f.max_supported_version));
-    let levels_of_own =
+    let own_levels =
         own.features.iter().map(|f| (&f.name, f.min_supported_version, f.max_supported_version));
-    of_known.eq(of_own) && levels_of_known.eq(levels_of_own)
+    known_endpoints.eq(own_endpoints) && known_levels.eq(own_levels)
 }

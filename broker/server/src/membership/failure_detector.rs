@@ -1,14 +1,16 @@
-//! Finds out at once that the process of a broker is gone, where its session would tell seconds later.
+//! Detects immediately that a broker process has exited. The session timeout would detect it only seconds later.
 //!
-//! On the active controller a closed connection that heartbeats came on is a hint, and so is the beginning of the
-//! controller's own term for every unfenced broker. A hint is checked: the broker's registered inter-broker address is
-//! dialled, its name resolved anew. Refused twice in a row means that nobody listens there any more, and the broker is
-//! fenced. A connection that is accepted and soon dropped says nothing yet: a process that ends closes its sockets one
-//! after the other. Anything else (accepted and held, unreachable, no answer) changes nothing: a broker that is slow or cut
-//! off is never declared dead here, `broker.session.timeout.ms` decides. An address that somebody else answers for, such as a
-//! Kubernetes Service, says nothing about the process; brokers must not register one for their inter-broker listener. Other
-//! listeners may name what only clients reach, so a controller that is no broker dials nobody unless
-//! `inter.broker.listener.name` is set for it too.
+//! The active controller probes a broker when the connection that carried its heartbeats closes. It also probes every unfenced
+//! broker at the start of its own term. A probe resolves the broker's registered inter-broker address again and connects to it:
+//!
+//! - If the connection is refused twice in a row, the process has exited and the broker is fenced.
+//! - If the connection is accepted and closed soon after, the probe retries: an exiting process closes its sockets one by one.
+//! - Any other result (connection stays open, host unreachable, timeout) changes nothing. A slow or partitioned broker is fenced
+//!   only after `broker.session.timeout.ms`.
+//!
+//! The address of a proxy, such as a Kubernetes Service, does not show the state of the process. Brokers must not register such
+//! an address for their inter-broker listener. Other listeners may be reachable only by clients, so a controller without the
+//! broker role probes only if `inter.broker.listener.name` is also set in its configuration.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,23 +30,23 @@ use crate::request::{Heard, Registered};
 use crate::runtime::net::{TcpStream, lookup_host};
 use crate::runtime::task;
 
-/// Hints that wait for the prober; more are dropped, and the sessions decide.
+/// Maximum number of queued probe requests. Further requests are dropped, and the session timeout applies instead.
 const HINTS_MAX: usize = 1024;
-/// Brokers that are probed at a time.
+/// Maximum number of concurrent probes.
 const PROBES_MAX: usize = 32;
-/// Dials of one probe.
+/// Maximum number of connection attempts in one probe.
 const DIALS_MAX: usize = 10;
-/// Refusals in a row that decide.
+/// Number of consecutive refused connections after which the process is considered dead.
 const REFUSALS: usize = 2;
-/// Pause between two dials of one probe.
+/// Pause between two connection attempts of one probe.
 const DIAL_PAUSE: Duration = Duration::from_millis(50);
-/// Longest wait for a name and a connection together.
+/// Timeout for name resolution and connecting together.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a connection is held by a process that lives.
+/// A connection that stays open for this long shows that the process is alive.
 const HELD: Duration = Duration::from_secs(1);
 
-/// The way to the prober.
+/// Handle to the failure detector task.
 pub(crate) struct Prober {
     hints: mpsc::Sender<Registered>,
     inbox: Mutex<Option<mpsc::Receiver<Registered>>>,
@@ -56,15 +58,15 @@ impl Prober {
         Self { hints, inbox: Mutex::new(Some(inbox)) }
     }
 
-    /// The connection of `heard` is closed.
-    pub(crate) fn closed(&self, heard: &Heard) {
-        if let Some(registered) = heard.last() {
-            // A hint that finds no room is lost.
+    /// Queues a probe of the broker that sent heartbeats on a connection that has closed.
+    pub(crate) fn closed(&self, source: &Heard) {
+        if let Some(registered) = source.last() {
+            // The probe request is dropped if the queue is full.
             self.hints.try_send(registered).ok();
         }
     }
 
-    /// Checks hints until `stop`. To be called once.
+    /// Runs the queued probes until `stop` is cancelled. Call it only once.
     pub(crate) fn run(
         &self,
         quorum: QuorumHandle,
@@ -111,13 +113,13 @@ async fn probe(
     }
 }
 
-/// Every other broker that counts as alive.
+/// Returns all unfenced brokers except this node.
 fn unfenced(image: &MetadataImage, own: NodeId) -> Vec<Registered> {
     let alive = image.brokers().filter(|broker| !broker.fenced && broker.id != own);
     alive.map(|broker| Registered { broker: broker.id, epoch: broker.epoch }).collect()
 }
 
-/// Has the broker fenced if its process is gone.
+/// Fences the broker if its process has exited.
 async fn check(quorum: &QuorumHandle, config: &Config, suspect: Registered) {
     let Registered { broker: id, epoch: broker_epoch } = suspect;
     if !quorum.leader().borrow().is_local {
@@ -132,15 +134,15 @@ async fn check(quorum: &QuorumHandle, config: &Config, suspect: Registered) {
         broker_epoch,
         host = address.0,
         port = address.1,
-        "nobody listens where a broker was"
+        "broker refuses connections; fencing it"
     );
     let gone = ProcessGone { broker: id, broker_epoch };
-    if let Err(refusal) = quorum.submit_for_peer(gone).await.flatten() {
-        tracing::info!(broker = id.0, ?refusal, "broker was not fenced");
+    if let Err(rejection) = quorum.submit_for_peer(gone).await.flatten() {
+        tracing::info!(broker = id.0, ?rejection, "broker was not fenced");
     }
 }
 
-/// Where the broker is dialled by others, while the registration stands and counts as alive.
+/// Returns the broker's inter-broker address, if its registration is still current and unfenced.
 fn address(config: &Config, image: &MetadataImage, suspect: Registered) -> Option<(String, u16)> {
     let is_set = config.properties.text(&server::INTER_BROKER_LISTENER_NAME).is_some();
     if !config.roles.is_broker && !is_set {
@@ -151,26 +153,26 @@ fn address(config: &Config, image: &MetadataImage, suspect: Registered) -> Optio
     Some((endpoint.host.to_string(), endpoint.port))
 }
 
-/// What a dial came to.
+/// The result of one connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dialled {
     Held,
     Dropped,
     Refused,
-    /// The name is unknown, the host unreachable, or nothing answers.
+    /// Name resolution failed, the host is unreachable, or the attempt timed out.
     Unclear,
 }
 
-/// Whether nobody listens any more where a process did.
+/// Returns true if the address refuses connections, which means that the process has exited.
 async fn is_gone((host, port): &(String, u16)) -> bool {
-    let mut refusals = 0;
+    let mut refused_count = 0;
     for _ in 0..DIALS_MAX {
         match dial(host, *port).await {
-            Dialled::Refused => refusals += 1,
-            Dialled::Dropped => refusals = 0,
+            Dialled::Refused => refused_count += 1,
+            Dialled::Dropped => refused_count = 0,
             Dialled::Held | Dialled::Unclear => return false,
         }
-        if refusals == REFUSALS {
+        if refused_count == REFUSALS {
             return true;
         }
         tokio::time::sleep(DIAL_PAUSE).await;
@@ -182,29 +184,29 @@ async fn dial(host: &str, port: u16) -> Dialled {
     let connected = tokio::time::timeout(DIAL_TIMEOUT, connect(host, port)).await;
     let mut stream = match connected.unwrap_or(Err(Dialled::Unclear)) {
         Ok(stream) => stream,
-        Err(dialled) => return dialled,
+        Err(outcome) => return outcome,
     };
-    // A broker says nothing before it is asked.
+    // A broker sends nothing before it receives a request.
     match tokio::time::timeout(HELD, stream.read(&mut [0])).await {
         Err(_) | Ok(Ok(1..)) => Dialled::Held,
         Ok(Ok(0) | Err(_)) => Dialled::Dropped,
     }
 }
 
-/// Refused only where every address of the name refuses.
+/// Connects to the host. Returns `Refused` only if all of its addresses refuse the connection.
 async fn connect(host: &str, port: u16) -> Result<TcpStream, Dialled> {
     let addresses = lookup_host((host, port)).await.map_err(|_| Dialled::Unclear)?;
-    let mut dialled = Dialled::Unclear;
+    let mut outcome = Dialled::Unclear;
     for address in addresses {
-        dialled = match TcpStream::connect(address).await {
+        outcome = match TcpStream::connect(address).await {
             Ok(stream) => return Ok(stream),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
-            // The listener was closed between the handshake and the first look at the socket.
+            // The listener closed after the TCP handshake, before this side checked the socket.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => return Err(Dialled::Dropped),
             Err(_) => return Err(Dialled::Unclear),
         };
     }
-    Err(dialled)
+    Err(outcome)
 }
 
 #[cfg(test)]
@@ -235,21 +237,21 @@ mod tests {
         };
         let mut loader = MetadataLoader::default();
         loader.replay(Offset(0), &record.into()).unwrap();
-        let dialled = |keys: &[&str]| {
+        let probe_address = |keys: &[&str]| {
             let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
             let config = Config::load(None, &keys, std::iter::empty()).unwrap();
             address(&config, loader.published(), Registered { broker: NodeId(2), epoch: 0 })
         };
-        assert_eq!(dialled(&[]), None, "it has no listener PLAINTEXT");
+        assert_eq!(probe_address(&[]), None, "the broker has no PLAINTEXT listener");
         let controller = [
             "process.roles=controller",
             "listeners=CONTROLLER://:9093",
             "controller.listener.names=CONTROLLER",
             "controller.quorum.voters=1@localhost:9093",
         ];
-        assert_eq!(dialled(&controller), None, "it cannot know which one");
-        let told = [&controller[..], &["inter.broker.listener.name=INTERNAL"]].concat();
-        assert_eq!(dialled(&told), Some(("localhost".to_owned(), 9092)));
+        assert_eq!(probe_address(&controller), None, "the inter-broker listener name is not set");
+        let with_listener_name = [&controller[..], &["inter.broker.listener.name=INTERNAL"]].concat();
+        assert_eq!(probe_address(&with_listener_name), Some(("localhost".to_owned(), 9092)));
     }
 
     #[tokio::test]
@@ -257,7 +259,7 @@ mod tests {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = socket.local_addr().unwrap().port();
         let address = ("127.0.0.1".to_owned(), port);
-        assert!(!is_gone(&address).await, "the backlog holds it");
+        assert!(!is_gone(&address).await, "the connection stays open in the backlog");
         assert!(!is_gone(&("no-such-host.invalid".to_owned(), port)).await);
         drop(socket);
         assert!(is_gone(&address).await);
@@ -267,10 +269,10 @@ mod tests {
     async fn a_listener_that_closes_while_it_is_dialled_drops_the_connection() {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = socket.local_addr().unwrap().port();
-        let mut dialled = std::pin::pin!(connect("127.0.0.1", port));
-        assert!(futures::poll!(&mut dialled).is_pending());
+        let mut connecting = std::pin::pin!(connect("127.0.0.1", port));
+        assert!(futures::poll!(&mut connecting).is_pending());
         drop(socket);
-        assert_eq!(dialled.await.err(), Some(Dialled::Dropped));
+        assert_eq!(connecting.await.err(), Some(Dialled::Dropped));
     }
 
     #[tokio::test]

@@ -1,8 +1,9 @@
-//! This process as a broker of its cluster: what `core::lifecycle` decides, said to the active controller.
+//! The broker's membership in the cluster. Runs the `core::lifecycle` state machine and sends its registrations and heartbeats to
+//! the active controller.
 //!
-//! It runs on a thread of its own and speaks on a connection of its own, so that neither a stalled disk nor a slow
-//! request of somebody else keeps a heartbeat back. [`Lifecycle::join`] registers, [`Lifecycle::ready`] lets clients come,
-//! [`Lifecycle::leave`] hands the leaderships over while they are still served.
+//! It uses a dedicated thread and connection, so that neither a stalled disk nor another slow request can delay a heartbeat.
+//! [`Lifecycle::join`] registers the broker, [`Lifecycle::ready`] gets it unfenced, and [`Lifecycle::leave`] moves its
+//! leaderships to other brokers while clients are still served.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,14 +29,15 @@ use crate::replica::registry::Partitions;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task;
 
-/// Events that may wait for the thread.
+/// Capacity of the lifecycle thread's input queue.
 const INPUTS_MAX: usize = 16;
-/// Longest wait for leaderships to move before a stop.
+/// Maximum wait for leaderships to move during a controlled shutdown.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a broker that leaves looks for a controller: beyond an election, not beyond the patience of its operator.
+/// How long a broker that is shutting down searches for a controller. Long enough for an election, but short enough not to delay
+/// the shutdown much.
 const LEAVING_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Where this broker stands.
+/// The lifecycle status that the thread publishes.
 #[derive(Debug, Clone, Copy, Default)]
 struct Status {
     state: State,
@@ -43,7 +45,7 @@ struct Status {
     failed: bool,
 }
 
-/// The way to the thread.
+/// Handle to the lifecycle thread.
 pub(crate) struct Lifecycle {
     node_id: NodeId,
     inputs: mpsc::Sender<Input>,
@@ -51,35 +53,35 @@ pub(crate) struct Lifecycle {
     waiting: Mutex<Option<Waiting>>,
 }
 
-/// What the thread starts with.
+/// The channel ends that the thread takes over when it starts.
 struct Waiting {
     inbox: mpsc::Receiver<Input>,
     status: watch::Sender<Status>,
 }
 
-/// What the thread knows.
+/// The state of the lifecycle thread.
 struct Member {
     registration: BrokerRegistrationRequest,
     addresses: Addresses,
     settings: Settings,
-    /// How long a controller is looked for with each exchange.
+    /// How long each request keeps searching for a controller.
     patience: Duration,
     quorum: QuorumHandle,
     controller: ControllerChannel,
     partitions: Partitions,
 }
 
-/// What a broker says of itself and its log directories when it registers.
+/// The identity and log directories that a broker process registers with.
 pub(crate) struct Incarnation {
     pub(crate) id: Uuid,
-    /// The epoch of the one before, if all is here that it wrote; -1 otherwise.
+    /// The broker epoch of the previous run if none of its writes were lost; otherwise -1.
     pub(crate) previous_epoch: i64,
     pub(crate) dirs: Vec<Uuid>,
 }
 
 impl Incarnation {
-    /// The one after `last`. A process that was killed before it knew of its registration goes on under the same id: only
-    /// the controller knows whether it was registered.
+    /// Creates the incarnation that follows `last`. If the last process was killed before it saw its registration, its id is
+    /// reused, because only the controller knows whether that registration succeeded.
     fn after(last: Option<Run>, dirs: Vec<Uuid>) -> Self {
         Self {
             id: last.and_then(|run| run.registers_as).unwrap_or_else(Uuid::new_v4),
@@ -90,25 +92,25 @@ impl Incarnation {
 }
 
 impl Lifecycle {
-    /// A broker that has said nothing yet.
+    /// Creates the handle of a broker that is not registered yet.
     pub(crate) fn new(node_id: NodeId) -> Self {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
-        let (tell, status) = watch::channel(Status::default());
-        Self { node_id, inputs, status, waiting: Mutex::new(Some(Waiting { inbox, status: tell })) }
+        let (sender, status) = watch::channel(Status::default());
+        Self { node_id, inputs, status, waiting: Mutex::new(Some(Waiting { inbox, status: sender })) }
     }
 
-    /// Where this broker stands.
+    /// Returns the broker's lifecycle state.
     pub(crate) fn state(&self) -> State {
         self.status.borrow().state
     }
 
-    /// The epoch of its registration; -1 before it has one.
+    /// Returns the broker epoch, or -1 before the broker is registered.
     pub(crate) fn epoch(&self) -> i64 {
         self.status.borrow().epoch.unwrap_or(-1)
     }
 
-    /// Registers with the active controller, with the directories of `partitions`, and yields the first image that knows of
-    /// it. To be called once.
+    /// Registers the broker and the directories of `partitions` with the active controller. Returns the first image that contains
+    /// the registration. Call it only once.
     pub(crate) async fn join(
         &self,
         config: &Config,
@@ -119,8 +121,8 @@ impl Lifecycle {
         let online = partitions.dirs().iter().filter(|dir| dir.is_online());
         let incarnation = Incarnation::after(partitions.last_run(), online.map(|dir| dir.id).collect());
         let (node_id, incarnation_id) = (self.node_id, incarnation.id);
-        let begins = Run { broker_epoch: incarnation.previous_epoch, registers_as: Some(incarnation_id) };
-        partitions.mark_run(begins).await;
+        let new_run = Run { broker_epoch: incarnation.previous_epoch, registers_as: Some(incarnation_id) };
+        partitions.mark_run(new_run).await;
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
             registration,
@@ -140,12 +142,12 @@ impl Lifecycle {
         Ok(image)
     }
 
-    /// Tells the controller that a log directory failed for good.
+    /// Reports a permanently failed log directory to the controller.
     pub(crate) async fn dir_failed(&self, id: Uuid) {
         self.tell(Input::LogDirFailed(id)).await;
     }
 
-    /// Lets the cluster count on this broker: resolves once it does, and this broker knows.
+    /// Requests unfencing. Completes once the broker has applied the metadata that shows it as unfenced.
     pub(crate) async fn ready(&self, quorum: &QuorumHandle) -> anyhow::Result<()> {
         quorum.applied(Offset(self.epoch() + 1)).await;
         self.tell(Input::Ready).await;
@@ -156,7 +158,8 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Hands the leaderships over and says goodbye; resolves when this broker may close its doors. Bounded by time.
+    /// Runs the controlled shutdown, which moves leaderships to other brokers. Completes when the broker may close its listeners.
+    /// Has a time limit.
     pub(crate) async fn leave(&self, config: &Config, image: &MetadataImage) {
         let could_lead = |broker: &BrokerImage| !broker.fenced && !broker.in_controlled_shutdown;
         let others = image.brokers().filter(|broker| broker.id != self.node_id);
@@ -167,7 +170,7 @@ impl Lifecycle {
         self.status.clone().wait_for(has_left).await.ok();
     }
 
-    /// Resolves with the reason when the cluster does not take this broker; never if it does.
+    /// Returns an error if the registration fails or the lifecycle thread exits unexpectedly. Otherwise never completes.
     pub(crate) async fn failed(&self) -> anyhow::Error {
         match self.status.clone().wait_for(|status| status.failed).await {
             Ok(_) => anyhow!("unable to register with the controller quorum"),
@@ -177,25 +180,25 @@ impl Lifecycle {
     }
 
     async fn tell(&self, input: Input) {
-        // A thread that has ended needs to know nothing.
+        // The input is not needed if the thread has exited.
         self.inputs.send(input).await.ok();
     }
 
     fn run(&self, member: Member) -> anyhow::Result<()> {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Waiting { inbox, status } = waiting.context("this broker has joined already")?;
-        task::run_apart("lifecycle", member.live(inbox, status)).context("start a thread")
+        let channels = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Waiting { inbox, status } = channels.context("this broker has joined already")?;
+        task::run_apart("lifecycle", member.live(inbox, status)).context("start the lifecycle thread")
     }
 }
 
-const ENDED: &str = "the thread of this broker's heartbeats ended";
+const ENDED: &str = "the broker heartbeat thread exited";
 
 impl Member {
     async fn live(self, mut inbox: mpsc::Receiver<Input>, status: watch::Sender<Status>) {
         let started = Instant::now();
         let now = || Timestamp(i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX));
         let mut machine = Machine::new(self.settings);
-        let mut exchange: Option<BoxFuture<'_, Input>> = None;
+        let mut in_flight: Option<BoxFuture<'_, Input>> = None;
         let mut addresses = self.addresses.clone();
         let (mut leader, mut applied) = (self.quorum.leader(), self.quorum.applied_ends());
         while machine.state() != State::ShuttingDown {
@@ -216,22 +219,22 @@ impl Member {
                     Input::Awaited
                 }
                 () = addresses.changed() => Input::Amended,
-                answer = answer_of(&mut exchange) => answer,
+                response = answer_of(&mut in_flight) => response,
                 () = until(due) => Input::Deadline,
             };
             let before = machine.state();
             let output = machine.step(now(), input);
             let (state, epoch) = (machine.state(), machine.epoch());
             if state != before {
-                tracing::info!(from = ?before, to = ?state, "broker moves on");
+                tracing::info!(from = ?before, to = ?state, "broker state changed");
             }
             let failed = output == Some(Output::Fail);
             status.send_replace(Status { state, epoch, failed });
             match output {
                 Some(Output::Register { epoch_before }) => {
-                    exchange = Some(Box::pin(self.register(epoch_before)))
+                    in_flight = Some(Box::pin(self.register(epoch_before)))
                 }
-                Some(Output::Heartbeat(heartbeat)) => exchange = Some(Box::pin(self.heartbeat(heartbeat))),
+                Some(Output::Heartbeat(heartbeat)) => in_flight = Some(Box::pin(self.heartbeat(heartbeat))),
                 Some(Output::Fail) | None => {}
             }
         }
@@ -241,20 +244,20 @@ impl Member {
         let mut request = self.registration.clone();
         request.features = features(&self.quorum.committed());
         request.listeners = self.addresses.apply(&request.listeners);
-        // What was served until now is whole.
+        // When a running broker registers again, it has lost no data since its previous epoch.
         request.previous_broker_epoch = epoch_before.unwrap_or(request.previous_broker_epoch);
         match self.controller.send_within(&request, self.patience).await {
-            Ok(answer) if answer.error_code == 0 => {
-                let broker_epoch = answer.broker_epoch;
+            Ok(response) if response.error_code == 0 => {
+                let broker_epoch = response.broker_epoch;
                 tracing::info!(broker_epoch, "registered");
                 if epoch_before.is_some() {
                     drop(self.partitions.mark_run(Run { broker_epoch, registers_as: None }));
                 }
                 Input::Registered(Ok(broker_epoch))
             }
-            Ok(answer) => {
-                let code = ErrorCode::from(answer.error_code);
-                tracing::warn!(%code, "the controller does not register this broker yet");
+            Ok(response) => {
+                let code = ErrorCode::from(response.error_code);
+                tracing::warn!(%code, "the controller rejected the broker registration; retrying");
                 Input::Registered(Err(code))
             }
             Err(error) => unanswered(&error),
@@ -262,7 +265,7 @@ impl Member {
     }
 
     async fn heartbeat(&self, heartbeat: Heartbeat) -> Input {
-        let patience = if heartbeat.want_shut_down { LEAVING_PATIENCE } else { self.patience };
+        let timeout = if heartbeat.want_shut_down { LEAVING_PATIENCE } else { self.patience };
         let request = BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch: heartbeat.broker_epoch,
@@ -272,14 +275,14 @@ impl Member {
             offline_log_dirs: heartbeat.offline_log_dirs.into_iter().collect(),
             cordoned_log_dirs: Some(self.partitions.cordoned()),
         };
-        match self.controller.send_within(&request, patience).await {
-            Ok(answer) if answer.error_code == 0 => Input::Heartbeat(Ok(Answer {
-                is_fenced: answer.is_fenced,
-                should_shut_down: answer.should_shut_down,
+        match self.controller.send_within(&request, timeout).await {
+            Ok(response) if response.error_code == 0 => Input::Heartbeat(Ok(Answer {
+                is_fenced: response.is_fenced,
+                should_shut_down: response.should_shut_down,
             })),
-            Ok(answer) => {
-                let code = ErrorCode::from(answer.error_code);
-                tracing::warn!(%code, "the controller refused a heartbeat");
+            Ok(response) => {
+                let code = ErrorCode::from(response.error_code);
+                tracing::warn!(%code, "the controller rejected a heartbeat");
                 Input::Heartbeat(Err(code))
             }
             Err(error) => unanswered(&error),
@@ -292,16 +295,16 @@ fn is_leaving(broker: &BrokerImage) -> bool {
 }
 
 fn unanswered(error: &milena_client::ClientError) -> Input {
-    tracing::warn!(%error, "no controller answers");
+    tracing::warn!(%error, "no response from any controller");
     Input::Unanswered
 }
 
-/// Resolves with the answer to the exchange under way, and ends it; never without one. Cancel safe.
-async fn answer_of(exchange: &mut Option<BoxFuture<'_, Input>>) -> Input {
-    let Some(pending) = exchange else { return std::future::pending().await };
-    let answer = pending.await;
-    *exchange = None;
-    answer
+/// Waits for the response to the in-flight request and clears the slot. Never completes if the slot is empty. Cancel safe.
+async fn answer_of(in_flight: &mut Option<BoxFuture<'_, Input>>) -> Input {
+    let Some(pending) = in_flight else { return std::future::pending().await };
+    let response = pending.await;
+    *in_flight = None;
+    response
 }
 
 async fn until(due: Option<Instant>) {
@@ -326,7 +329,7 @@ fn session_timeout(config: &Config) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or_default())
 }
 
-/// What this process tells the controller about itself.
+/// Builds the registration request of this broker.
 pub(crate) fn registration(
     config: &Config,
     quorum: &QuorumHandle,
@@ -353,14 +356,14 @@ pub(crate) fn registration(
     }
 }
 
-/// What this broker supports, and what the cluster finalized that it leaves alone without serving it.
+/// Returns the features that this broker supports, plus finalized features that it tolerates without implementing them.
 fn features(image: &MetadataImage) -> Vec<Feature> {
     let range =
         |name: ByteString, min, max| Feature { name, min_supported_version: min, max_supported_version: max };
     let built = SUPPORTED.iter().map(|feature| {
         range(ByteString::from_static(feature.name), *feature.levels.start(), *feature.levels.end())
     });
-    let is_kept = |name: &str, level| !is_supported(name, level) && is_acceptable(name, level);
-    let kept = image.features().iter().filter(|(name, level)| is_kept(name, **level));
-    built.chain(kept.map(|(name, level)| range(name.clone(), 0, *level))).collect()
+    let is_tolerated = |name: &str, level| !is_supported(name, level) && is_acceptable(name, level);
+    let tolerated = image.features().iter().filter(|(name, level)| is_tolerated(name, **level));
+    built.chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level))).collect()
 }

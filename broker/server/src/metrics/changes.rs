@@ -1,5 +1,5 @@
-//! Partitions that this broker began to lead, and changes of the replicas that are in sync where it leads. Every change
-//! counts at one broker, so the sum over the cluster is right.
+//! Counts the leader elections and ISR changes of partitions that this broker leads. Each change is counted on exactly one
+//! broker, so the sum over the cluster is correct.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use milena_protocol::NodeId;
 
 use super::page::{Family, Page, family};
 
-/// See the file.
+/// Counters for leader elections and ISR changes.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     elections: AtomicU64,
@@ -19,7 +19,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Takes in what changed in the metadata.
+    /// Counts the changes in a metadata delta for the partitions that `node` leads.
     pub(crate) fn apply(&self, node: NodeId, delta: &MetadataDelta) {
         for (before, after) in &delta.changed_topics {
             for (index, after) in after.partitions().filter(|(_, partition)| partition.leader == node) {
@@ -51,11 +51,11 @@ impl Changes {
     }
 }
 
-const ELECTIONS: Family = family("milena_leader_elections", "Times that this broker took over a partition");
+const ELECTIONS: Family = family("milena_leader_elections", "Number of times that this broker became the leader of a partition");
 const UNCLEAN: Family =
-    family("milena_unclean_leader_elections", "Those at which it was not in sync, so records may be lost");
+    family("milena_unclean_leader_elections", "Elections that this broker won while out of sync, so records may be lost");
 const ISR: Family =
-    family("milena_isr_changes", "Changes of the replicas in sync, of partitions that this broker leads");
+    family("milena_isr_changes", "ISR changes of partitions that this broker leads");
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! What the log cleaner did.
+//! Log cleaner metrics.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::Histogram;
 use super::page::{Family, Page, family};
 
-const TIME: Family = family("milena_cleaner_time_seconds", "Cleaning a compacted log once");
+const TIME: Family = family("milena_cleaner_time_seconds", "Time to clean a compacted log once");
 const READ: Family = family("milena_cleaner_read_bytes", "Bytes of segments that were cleaned");
-const WRITTEN: Family = family("milena_cleaner_written_bytes", "Bytes of them that were kept");
+const WRITTEN: Family = family("milena_cleaner_written_bytes", "Bytes that remained in the segments after cleaning");
 
-/// Finished cleanings; clones of [`super::StorageMetrics`] share it.
+/// Totals of completed cleaner runs. Clones of [`super::StorageMetrics`] share them.
 #[derive(Debug)]
 pub(crate) struct Cleaner {
     time: Histogram,
@@ -26,7 +26,7 @@ impl Default for Cleaner {
 }
 
 impl Cleaner {
-    /// A log was cleaned.
+    /// Records that a log was cleaned.
     pub(crate) fn cleaned(&self, bytes_before: u64, bytes_after: u64, time: Duration) {
         self.time.observe_time(time);
         self.read.fetch_add(bytes_before, Ordering::Relaxed);

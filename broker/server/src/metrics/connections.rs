@@ -1,4 +1,4 @@
-//! Connections by listener: open, accepted and closed; refused, delayed and expired by their limits.
+//! Connection metrics per listener: open, accepted and closed connections, and those that a limit rejected, delayed or expired.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,27 +24,27 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// An address had as many connections as it may have.
+    /// Counts a connection that was rejected because its address had reached the connection limit.
     pub(crate) fn refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection had to wait for a limit before it was accepted.
+    /// Counts a connection that a limit delayed before it was accepted.
     pub(crate) fn delayed(&self) {
         self.delayed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Too many came from one address.
+    /// Counts a connection whose address exceeded the connection creation rate.
     pub(crate) fn throttled(&self) {
         self.throttled.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection was idle for too long.
+    /// Counts a connection that was idle for too long.
     pub(crate) fn expired(&self) {
         self.expired.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A handshake or a login failed.
+    /// Counts a failed TLS handshake or authentication.
     pub(crate) fn unauthenticated(&self) {
         self.unauthenticated.fetch_add(1, Ordering::Relaxed);
     }
@@ -55,7 +55,7 @@ impl Listener {
     }
 }
 
-/// One open connection; dropping it counts it out.
+/// An open connection. Dropping it counts the connection as closed.
 #[derive(Debug)]
 pub(crate) struct OpenConnection(Arc<Listener>);
 
@@ -73,7 +73,7 @@ impl Connections {
         OpenConnection(series)
     }
 
-    /// The series of `listener`.
+    /// Returns the series of `listener`.
     pub(crate) fn of(&self, listener: &str) -> Arc<Listener> {
         let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match listeners.get(listener) {
@@ -82,15 +82,15 @@ impl Connections {
         }
     }
 
-    /// Open connections of all listeners.
+    /// Returns the number of open connections on all listeners.
     pub(crate) fn open(&self) -> i64 {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).values().map(|series| series.open()).sum()
     }
 
     pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
         let listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let each = |of: fn(&Listener) -> u64| {
-            listeners.iter().map(move |(name, series)| ([("listener", name.as_str())], of(series)))
+        let each = |value_of: fn(&Listener) -> u64| {
+            listeners.iter().map(move |(name, series)| ([("listener", name.as_str())], value_of(series)))
         };
         let open = listeners.iter().map(|(name, series)| ([("listener", name.as_str())], series.open()));
         page.gauges(OPEN, open)?;
@@ -108,13 +108,13 @@ const OPEN: Family = family("milena_connections", "Open connections");
 const ACCEPTED: Family = family("milena_connections_accepted", "Connections accepted");
 const CLOSED: Family = family("milena_connections_closed", "Connections that have ended");
 const REFUSED: Family =
-    family("milena_connections_refused", "Connections of an address that had as many as it may have");
+    family("milena_connections_refused", "Connections rejected because their address had reached its connection limit");
 const DELAYED: Family =
     family("milena_connections_delayed", "Connections that waited for a limit before they were accepted");
 const THROTTLED: Family = family(
     "milena_connections_throttled",
-    "Connections that were not served, as too many came from their address (connection_creation_rate)",
+    "Connections not served because their address exceeded its connection_creation_rate",
 );
 const EXPIRED: Family = family("milena_connections_expired", "Connections that were idle for too long");
 const UNAUTHENTICATED: Family =
-    family("milena_connections_unauthenticated", "Connections whose TLS handshake or login failed");
+    family("milena_connections_unauthenticated", "Connections whose TLS handshake or authentication failed");

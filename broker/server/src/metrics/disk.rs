@@ -1,4 +1,4 @@
-//! A disk over another one that measures how long it takes to make something durable.
+//! A `Disk` wrapper that measures fsync times.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +10,7 @@ use milena_storage::disk::{DirEntry, Disk, DiskFile, Open};
 
 use super::Histogram;
 
-/// See the file.
+/// Delegates to another disk and records the duration of each sync.
 #[derive(Debug)]
 pub(crate) struct MeasuredDisk {
     disk: Arc<dyn Disk>,

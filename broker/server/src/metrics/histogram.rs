@@ -25,7 +25,7 @@ const TIMES: [u64; BUCKETS] = [
     5_000_000_000,
     10_000_000_000,
 ];
-/// Upper bounds in bytes: 64 B to 256 MiB, each four times the one before but the last.
+/// Upper bounds in bytes: 64 B to 256 MiB.
 const SIZES: [u64; BUCKETS] = [
     1 << 6,
     1 << 8,
@@ -45,11 +45,11 @@ const SIZES: [u64; BUCKETS] = [
 ];
 const NANOS_PER_SECOND: f64 = 1e9;
 
-/// How often values fell between bounds, and their sum.
+/// The number of values in each bucket, and the sum of all values.
 #[derive(Debug)]
 pub(crate) struct Histogram {
     bounds: &'static [u64; BUCKETS],
-    /// What one unit of the page is in observed units.
+    /// Observed units per exported unit, such as nanoseconds per second.
     scale: f64,
     counts: [AtomicU64; BUCKETS],
     above: AtomicU64,
@@ -57,12 +57,12 @@ pub(crate) struct Histogram {
 }
 
 impl Histogram {
-    /// Of durations, shown in seconds.
+    /// Creates a histogram of durations, exported in seconds.
     pub(crate) fn of_times() -> Self {
         Self::new(&TIMES, NANOS_PER_SECOND)
     }
 
-    /// Of sizes in bytes.
+    /// Creates a histogram of sizes in bytes.
     pub(crate) fn of_sizes() -> Self {
         Self::new(&SIZES, 1.0)
     }
@@ -87,12 +87,12 @@ impl Histogram {
         }
     }
 
-    /// How many values there were.
+    /// Returns the number of observed values.
     pub(crate) fn count(&self) -> u64 {
         self.counts.iter().chain([&self.above]).map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// The sum of all values, as observed.
+    /// Returns the sum of all values, in observed units.
     pub(crate) fn sum(&self) -> u64 {
         self.sum.load(Ordering::Relaxed)
     }

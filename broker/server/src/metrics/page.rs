@@ -1,4 +1,4 @@
-//! Writes the page, one family of series after the other.
+//! Writes the metrics page, one metric family at a time.
 
 use std::fmt;
 
@@ -10,14 +10,14 @@ use prometheus_client::registry::Unit;
 
 use super::Histogram;
 
-/// The name of a family, its unit included, and what it means.
+/// A metric family: its name, including the unit, and its help text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Family {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
 }
 
-/// A [`Family`].
+/// Creates a [`Family`].
 pub(crate) const fn family(name: &'static str, help: &'static str) -> Family {
     Family { name, help }
 }
@@ -25,7 +25,7 @@ pub(crate) const fn family(name: &'static str, help: &'static str) -> Family {
 /// The labels of one series.
 type Labels<'l, const N: usize> = [(&'static str, &'l str); N];
 
-/// The page as far as it is written.
+/// The encoder for the metrics page.
 pub(crate) struct Page<'a>(DescriptorEncoder<'a>);
 
 impl<'a> Page<'a> {
@@ -33,17 +33,17 @@ impl<'a> Page<'a> {
         Self(encoder)
     }
 
-    /// A number that goes up and down.
+    /// Writes a gauge without labels.
     pub(crate) fn gauge(&mut self, family: Family, value: impl EncodeGaugeValue) -> fmt::Result {
         self.begin(family, MetricType::Gauge)?.encode_gauge(&value)
     }
 
-    /// A number that only grows.
+    /// Writes a counter without labels.
     pub(crate) fn counter(&mut self, family: Family, value: impl EncodeCounterValue) -> fmt::Result {
         self.begin(family, MetricType::Counter)?.encode_counter::<NoLabelSet, _, u64>(&value, None)
     }
 
-    /// One gauge for each set of labels.
+    /// Writes one gauge for each set of labels.
     pub(crate) fn gauges<'l, const N: usize>(
         &mut self,
         family: Family,
@@ -56,7 +56,7 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    /// One counter for each set of labels.
+    /// Writes one counter for each set of labels.
     pub(crate) fn counters<'l, const N: usize, V: EncodeCounterValue>(
         &mut self,
         family: Family,
@@ -69,12 +69,12 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    /// Durations or sizes.
+    /// Writes a histogram without labels.
     pub(crate) fn histogram(&mut self, family: Family, histogram: &Histogram) -> fmt::Result {
         histogram.write(&mut self.begin(family, MetricType::Histogram)?)
     }
 
-    /// One histogram for each set of labels.
+    /// Writes one histogram for each set of labels.
     pub(crate) fn histograms<'l, const N: usize>(
         &mut self,
         family: Family,
@@ -93,7 +93,7 @@ impl<'a> Page<'a> {
     }
 }
 
-/// The name without its unit, and the unit, which the page names by itself too.
+/// Splits the unit suffix from a metric name, because the encoder takes the unit separately.
 fn split(name: &'static str) -> (&'static str, Option<&'static Unit>) {
     let unit = |suffix: &str, unit: &'static Unit| name.strip_suffix(suffix).map(|name| (name, Some(unit)));
     unit("_seconds", &Unit::Seconds).or_else(|| unit("_bytes", &Unit::Bytes)).unwrap_or((name, None))

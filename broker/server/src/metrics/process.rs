@@ -1,4 +1,4 @@
-//! The process, under the names that every Prometheus client uses. Source: proc(5).
+//! Process metrics, with the standard names of the Prometheus client libraries. Source: proc(5).
 
 use std::fmt;
 use std::fs;
@@ -9,16 +9,16 @@ use crate::logging;
 
 const BUILD: Family = family("milena_build_info", "Always 1; the label is the version");
 const CPU: Family = family("process_cpu_seconds", "Processor time of the process");
-const START: Family = family("process_start_time_seconds", "When the process started, since the epoch");
+const START: Family = family("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch");
 const MEMORY: Family = family("process_resident_memory_bytes", "Resident memory");
 const THREADS: Family = family("process_threads", "Threads of the process");
 const FILES: Family = family("process_open_fds", "Open file descriptors");
 const LOST_LINES: Family =
-    family("milena_log_lines_lost", "Log lines that the output of the process did not take");
-const PANICS: Family = family("milena_panics", "Panics of tasks; /livez names those that leave work undone");
+    family("milena_log_lines_lost", "Log lines that could not be written");
+const PANICS: Family = family("milena_panics", "Task panics; /livez lists the essential tasks that have panicked");
 const FILES_MAX: Family = family("process_max_fds", "Limit of open file descriptors");
 
-/// What does not change.
+/// Holds the start time of the process. The other values are read at scrape time.
 #[derive(Debug)]
 pub(crate) struct Process {
     started: SystemTime,
@@ -54,14 +54,14 @@ pub(crate) fn cpu_seconds() -> f64 {
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// The first number of the line that begins with `name`; 0 if there is none.
+/// Returns the first number on the line that starts with `name`, or 0 if there is none.
 fn number_after(text: &str, name: &str) -> i64 {
     let rest = text.lines().find_map(|line| line.strip_prefix(name));
     rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
 fn open_files() -> i64 {
-    // The folder is open while it is listed.
+    // Subtract the descriptor that is used to list the directory.
     let listed = fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1));
     i64::try_from(listed).unwrap_or(i64::MAX)
 }

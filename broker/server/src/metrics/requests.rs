@@ -1,15 +1,15 @@
-//! Requests by API: how many, how large, and where their time went.
+//! Request metrics per API: counts, sizes and processing times.
 //!
 //! | time | from | to |
 //! |---|---|---|
-//! | queue | its last byte was read | its handler starts |
-//! | local | its handler starts | it waits for something, or is done |
-//! | remote | it waits | it is done |
-//! | send | it is done | it is written; answers before it go first |
-//! | in all | its last byte was read | it is written |
+//! | queue | the request's last byte is read | the handler starts |
+//! | local | the handler starts | the handler first waits, or completes |
+//! | remote | the handler first waits | the handler completes |
+//! | send | the handler completes | the response is written, after all earlier responses |
+//! | total | the request's last byte is read | the response is written |
 //!
-//! A request costs four readings of the clock and about a dozen relaxed additions; its series are found by its key in a
-//! table. An API shows itself once it was asked.
+//! Recording a request costs four clock reads and about a dozen relaxed additions. The series are looked up in a table by API
+//! key. An API appears on the metrics page after its first request.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,7 +62,7 @@ impl Api {
 /// The series of every API, indexed by API key; `None` where the protocol table has no such API.
 pub(crate) struct Requests(Vec<Option<Api>>);
 
-/// Sums over several APIs since the start.
+/// Sums over several APIs since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) requests: u64,
@@ -72,18 +72,18 @@ pub(crate) struct Totals {
     pub(crate) seconds: f64,
 }
 
-/// The moments of one request so far.
+/// The timestamps of one request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timing {
     key: i16,
     arrived: Instant,
-    /// When its handler started, then when that waited or was done.
+    /// The start of the handler. After the first poll, the time when that poll returned.
     local: Instant,
     answered: Option<Instant>,
 }
 
 impl Timing {
-    /// The request is done. Later calls change nothing.
+    /// Marks the handler as completed. Later calls have no effect.
     pub(crate) fn answered(&mut self) {
         self.answered.get_or_insert_with(Instant::now);
     }
@@ -93,15 +93,15 @@ impl Requests {
     pub(crate) fn new(apis: impl Iterator<Item = (i16, &'static str)>) -> Self {
         let apis: BTreeMap<i16, &'static str> = apis.collect();
         let keys = apis.last_key_value().map_or(0, |(key, _)| *key);
-        let of_key = |key: i16| apis.get(&key).map(|name| Api::new(name));
-        Self((0..=keys).map(of_key).collect())
+        let api_for_key = |key: i16| apis.get(&key).map(|name| Api::new(name));
+        Self((0..=keys).map(api_for_key).collect())
     }
 
     fn api(&self, key: i16) -> Option<&Api> {
         usize::try_from(key).ok().and_then(|key| self.0.get(key)?.as_ref())
     }
 
-    /// A request of `bytes`, whose last byte was read at `arrived`, starts.
+    /// Records the start of a request of size `bytes`, whose last byte was read at `arrived`.
     pub(crate) fn started(&self, key: i16, bytes: usize, arrived: Instant) -> Timing {
         let local = Instant::now();
         if let Some(api) = self.api(key) {
@@ -111,7 +111,7 @@ impl Requests {
         Timing { key, arrived, local, answered: None }
     }
 
-    /// Its handler waits for something, or is done.
+    /// Records the end of the handler's first poll.
     pub(crate) fn polled(&self, timing: &mut Timing, is_done: bool) {
         let now = Instant::now();
         if let Some(api) = self.api(timing.key) {
@@ -121,30 +121,30 @@ impl Requests {
         timing.answered = is_done.then_some(now);
     }
 
-    /// Its answer names errors, each with how often.
+    /// Records the error codes in a response, each with its count.
     pub(crate) fn refused(&self, timing: &Timing, errors: &BTreeMap<i16, u32>) {
         let Some(api) = self.api(timing.key).filter(|_| !errors.is_empty()) else { return };
         let mut counted = api.errors.lock().unwrap_or_else(PoisonError::into_inner);
         errors.iter().for_each(|(code, count)| *counted.entry(*code).or_default() += u64::from(*count));
     }
 
-    /// Its answer of `bytes` is written; of none where the request asked for none.
+    /// Records that a response of size `bytes` was written. `bytes` is `None` if the request needs no response.
     pub(crate) fn finished(&self, timing: &Timing, bytes: Option<usize>) {
         let Some(api) = self.api(timing.key) else { return };
         let now = Instant::now();
-        let answered = timing.answered.unwrap_or(now);
-        api.remote.observe_time(answered.saturating_duration_since(timing.local));
+        let completed = timing.answered.unwrap_or(now);
+        api.remote.observe_time(completed.saturating_duration_since(timing.local));
         api.total.observe_time(now.saturating_duration_since(timing.arrived));
         if let Some(bytes) = bytes {
-            api.send.observe_time(now.saturating_duration_since(answered));
+            api.send.observe_time(now.saturating_duration_since(completed));
             api.response.observe_size(bytes);
         }
     }
 
-    /// Sums over the APIs whose name is wanted.
-    pub(crate) fn totals(&self, is_wanted: impl Fn(&str) -> bool) -> Totals {
+    /// Returns the sums over the APIs whose name matches the predicate.
+    pub(crate) fn totals(&self, is_included: impl Fn(&str) -> bool) -> Totals {
         let mut totals = Totals::default();
-        for api in self.0.iter().flatten().filter(|api| is_wanted(api.name)) {
+        for api in self.0.iter().flatten().filter(|api| is_included(api.name)) {
             totals.requests += api.total.count();
             totals.errors += api.errors().iter().map(|(_, _, count)| count).sum::<u64>();
             totals.received_bytes += api.request.sum();
@@ -155,11 +155,11 @@ impl Requests {
     }
 
     pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
-        let asked = || self.0.iter().flatten().filter(|api| api.request.count() > 0);
-        for (name, help, of) in HISTOGRAMS {
-            page.histograms(family(name, help), asked().map(|api| ([("api", api.name)], of(api))))?;
+        let used_apis = || self.0.iter().flatten().filter(|api| api.request.count() > 0);
+        for (name, help, histogram) in HISTOGRAMS {
+            page.histograms(family(name, help), used_apis().map(|api| ([("api", api.name)], histogram(api))))?;
         }
-        let errors: Vec<_> = asked().flat_map(Api::errors).collect();
+        let errors: Vec<_> = used_apis().flat_map(Api::errors).collect();
         let series = |(api, code, count): &(&'static str, ErrorCode, u64)| {
             ([("api", *api), ("error", code.name())], *count)
         };
@@ -171,26 +171,26 @@ impl Requests {
 }
 
 const ERRORS: Family =
-    family("milena_request_errors", "Errors in responses, one for each item that was refused");
+    family("milena_request_errors", "Errors in responses, one for each item that was rejected");
 const RECEIVED: Family = family("milena_received_bytes", "Bytes of requests");
 const SENT: Family = family("milena_sent_bytes", "Bytes of responses");
 
 type Row = (&'static str, &'static str, fn(&Api) -> &Histogram);
 
 const HISTOGRAMS: [Row; 7] = [
-    ("milena_request_time_seconds", "From a request's last byte to its answer's", |api| &api.total),
-    ("milena_request_queue_time_seconds", "From a request's last byte to the start of its handler", |api| {
+    ("milena_request_time_seconds", "Time from the last byte of a request to the last byte of its response", |api| &api.total),
+    ("milena_request_queue_time_seconds", "Time from the last byte of a request to the start of its handler", |api| {
         &api.queue
     }),
-    ("milena_request_local_time_seconds", "In the handler, until it waits or is done", |api| &api.local),
+    ("milena_request_local_time_seconds", "Time in the handler until it first waits or completes", |api| &api.local),
     (
         "milena_request_remote_time_seconds",
-        "Waiting for replicas, records, other members or the controller",
+        "Time spent waiting for replicas, records, other members or the controller",
         |api| &api.remote,
     ),
     (
         "milena_response_send_time_seconds",
-        "From an answer to its last byte, earlier answers included",
+        "Time to send a response, including the wait for earlier responses",
         |api| &api.send,
     ),
     ("milena_request_size_bytes", "Size of requests", |api| &api.request),

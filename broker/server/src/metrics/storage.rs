@@ -1,4 +1,4 @@
-//! What the logs and their directories count.
+//! Metrics for logs and log directories.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use super::cleaner::Cleaner;
 use super::page::{Family, Page, family};
 
-const REMAINING: Family = family("milena_recovery_logs_remaining", "Logs that the start has still to open");
+const REMAINING: Family = family("milena_recovery_logs_remaining", "Logs that remain to be opened during startup");
 const SCANNED: Family = family(
     "milena_recovery_scanned_bytes",
-    "What the start read of logs because it follows a recovery point",
+    "Log bytes after the recovery point that were scanned during startup",
 );
 
 const OFFLINE: Family = family("milena_log_directory_offline", "Log directories that are full or failed");
@@ -34,7 +34,7 @@ impl StorageMetrics {
         self.cleaner.write(page)
     }
 
-    /// A directory can no longer be used, or can again.
+    /// Records that a directory went offline or came back online.
     pub(crate) fn directory_offline(&self, is_offline: bool) {
         if is_offline {
             self.offline.inc()
@@ -43,12 +43,12 @@ impl StorageMetrics {
         };
     }
 
-    /// The start has `logs` to open.
+    /// Sets the number of logs to open during startup.
     pub(crate) fn recovery_begins(&self, logs: usize) {
         self.remaining.set(i64::try_from(logs).unwrap_or(i64::MAX));
     }
 
-    /// One was opened, or could not be.
+    /// Records that a log was opened, or failed to open.
     pub(crate) fn recovered(&self, scanned_bytes: u64) {
         self.remaining.dec();
         self.scanned.inc_by(scanned_bytes);

@@ -1,6 +1,6 @@
-//! What goes in and out of each topic.
+//! Inbound and outbound traffic per topic.
 //!
-//! The partitions of a topic count together, and what they counted stays when one of them leaves this broker.
+//! All partitions of a topic share the counters. The counts are kept when a partition leaves this broker.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_protocol::TopicId;
 
-/// What the partitions of one topic were asked. Relaxed additions by whoever asks.
+/// The traffic counters of one topic, updated with relaxed additions.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pub(crate) received_bytes: AtomicU64,
@@ -21,21 +21,21 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// A batch was appended.
+    /// Records an appended batch.
     pub(crate) fn appended(&self, bytes: usize, records: i32) {
         add(&self.received_bytes, bytes as u64);
         add(&self.received_records, u64::try_from(records).unwrap_or(0));
     }
 
-    /// A producer wrote, or was refused.
-    pub(crate) fn produced(&self, is_done: bool) {
+    /// Records a produce attempt and whether it succeeded.
+    pub(crate) fn produced(&self, succeeded: bool) {
         add(&self.produces, 1);
-        if !is_done {
+        if !succeeded {
             add(&self.failed_produces, 1);
         }
     }
 
-    /// A reader was answered with `bytes` of records, or with an error.
+    /// Records a fetch that returned `bytes` of records, or failed if `bytes` is `None`.
     pub(crate) fn fetched(&self, bytes: Option<usize>) {
         add(&self.fetches, 1);
         match bytes {
@@ -45,17 +45,17 @@ impl Traffic {
     }
 }
 
-/// The traffic of each topic that was here since the start, for as long as there is the topic.
+/// The counters of each topic that this broker has hosted since startup. They are kept until the topic is deleted.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficByTopic(Mutex<HashMap<TopicId, Arc<Traffic>>>);
 
 impl TrafficByTopic {
-    /// Where the partitions of a topic count.
+    /// Returns the counters of a topic.
     pub(crate) fn of(&self, topic: TopicId) -> Arc<Traffic> {
         self.lock().entry(topic).or_default().clone()
     }
 
-    /// The topic was deleted.
+    /// Removes the counters of a deleted topic.
     pub(crate) fn forget(&self, topic: TopicId) {
         self.lock().remove(&topic);
     }

@@ -1,19 +1,22 @@
-//! One client connection: frames in, responses out, in request order.
+//! One client connection: reads request frames and writes the responses in request order.
 //!
-//! A single task owns the socket. It reads frames, starts each request by polling its handler once, and keeps the
-//! unfinished ones in a queue whose front is the next response to leave. What must happen in request order (an
-//! append, a coordinator's mailbox) happens before a handler's first await, so that pipelined produce requests are
-//! appended in order while they wait for replication together. Who is refused that way waits for its [`Turn`](crate::request::Turn).
+//! A single task owns the socket. It reads frames and starts each request by polling its handler once. Unfinished requests wait
+//! in a queue, and the front of the queue is the next response to send. Work that must happen in request order (an append, a
+//! message to a coordinator) runs before a handler's first await. Pipelined produce requests are therefore appended in order, and
+//! wait for replication concurrently. A request that fails in this first step waits for the earlier requests through its
+//! [`PipelinePosition`](crate::request::PipelinePosition).
 //!
-//! Limits: `socket.request.max.bytes` for a frame, [`REQUESTS_IN_FLIGHT_MAX`] requests a connection, and the broker's
-//! [`RequestMemory`](crate::request::memory::RequestMemory) once [`UNACCOUNTED_FRAME_BYTES_MAX`] of a frame are there. A length prefix reserves nothing: the buffer
-//! grows with the bytes that arrive, or to what the frame before took, [`READ_AHEAD_BYTES_MAX`] at most. A connection
-//! that waits for its next request holds no buffer. While a response is being written nothing is read, so a client that
-//! never reads costs [`RESPONSE_BYTES_MAX`], one response and one buffer until `connections.max.idle.ms` ends it, or sooner
-//! where responses fill the broker's [`ResponseMemory`].
+//! Limits: `socket.request.max.bytes` per frame, [`REQUESTS_IN_FLIGHT_MAX`] requests per connection, and the broker's
+//! [`RequestMemory`](crate::request::memory::RequestMemory) once more than [`UNACCOUNTED_FRAME_BYTES_MAX`] of a frame have
+//! arrived. A length prefix does not reserve memory. The buffer grows with the bytes that arrive, or to the size of the previous
+//! frame, at most [`READ_AHEAD_BYTES_MAX`]. An idle connection holds no buffer.
 //!
-//! Source: the Kafka protocol guide, "Network"; `SocketServer` and `Processor` of Apache Kafka for what closes a
-//! connection.
+//! Nothing is read while a response is being written. A client that never reads therefore holds at most [`RESPONSE_BYTES_MAX`]
+//! plus one response and one buffer. Its connection is closed after `connections.max.idle.ms`, or sooner if the broker's
+//! [`ResponseMemory`] is full.
+//!
+//! Source: the Kafka protocol guide, "Network". The conditions that close a connection follow `SocketServer` and `Processor` of
+//! Apache Kafka.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -44,25 +47,25 @@ mod write;
 use io_budget::{ARRIVAL, PRESSED, Patience, Terms};
 use write::Pace;
 
-/// Requests of one connection that may be unanswered at a time; further frames stay in the socket.
+/// Maximum number of requests in flight on one connection. Further frames stay in the socket.
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
-/// Finished responses that wait for one before them hold no more than this and the last of them; then no further
-/// request of the connection is started.
+/// The connection starts no further request once the finished responses in its queue reach this size. The last response can
+/// exceed the limit.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
-/// Free space made in the read buffer of a connection at a time, in bytes, until it has sent a larger frame.
+/// Number of bytes by which the read buffer grows at a time, until the client has sent a larger frame.
 const READ_CHUNK_BYTES: usize = 16 * 1024;
-/// The same for one that has: the size of its last frame, at most this. Frames of one client are alike, so most arrive in
-/// one read, in a buffer that is just large enough.
+/// After a larger frame, the buffer grows by the size of the last frame, up to this limit. A client's frames have similar sizes,
+/// so most arrive in one read, in a buffer that is just large enough.
 const READ_AHEAD_BYTES_MAX: usize = 128 * 1024;
 /// Frames of which no more than this many bytes have arrived are not charged to [`RequestMemory`](crate::request::memory::RequestMemory).
 const UNACCOUNTED_FRAME_BYTES_MAX: usize = 64 * 1024;
-/// Frames up to this size are copied, so that a parked request does not keep the whole buffer it came in.
+/// Frames up to this size are copied, so that a waiting request does not keep the whole read buffer alive.
 const COPIED_FRAME_BYTES_MAX: usize = READ_CHUNK_BYTES / 8;
 
-/// How a client begins that speaks TLS.
+/// The first bytes of a TLS handshake.
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 3];
 
-/// A request whose response has not left yet.
+/// A request whose response has not been sent yet.
 struct InFlight {
     timing: Timing,
     response: BoxFuture<'static, Result<Option<Encoder>, Close>>,
@@ -87,20 +90,20 @@ impl InFlight {
         self.done.as_ref()?.as_ref().ok()?.as_ref()
     }
 
-    /// Of a finished response, file slices included.
+    /// Returns the size of the finished response, including file slices, or 0 if it is not finished.
     fn response_bytes(&self) -> usize {
         self.finished().map_or(0, |outgoing| outgoing.response.len())
     }
 }
 
-/// What became of a request, and when.
+/// The result of a request and its timestamps.
 type Answered = (Result<Option<Outgoing>, Close>, Timing);
 
-/// Why a connection ended, for its one log line. `None` ends are ordinary.
+/// The reason why a connection was closed, for the log. `None` is a normal close.
 type End = Option<String>;
 
-/// Serves `stream` until the peer leaves, breaks the protocol, idles out, or `stop` is cancelled and what was
-/// begun is answered.
+/// Serves `stream` until the peer disconnects, violates the protocol or is idle for too long. If `stop` is cancelled, returns
+/// after responding to the requests in flight.
 pub(crate) async fn serve(
     broker: Arc<Broker>,
     origin: Origin,
@@ -108,7 +111,7 @@ pub(crate) async fn serve(
     slot: &Slot,
     stop: CancellationToken,
 ) {
-    let (peer, heard, listener) = (origin.peer, origin.heard.clone(), origin.listener.clone());
+    let (peer, heartbeat_source, listener) = (origin.peer, origin.heard.clone(), origin.listener.clone());
     let served = async {
         let opened = stop.run_until_cancelled(handshake::open(&broker, &origin.listener, stream));
         let opened = opened.await?;
@@ -121,9 +124,9 @@ pub(crate) async fn serve(
     };
     let end = tokio::select! {
         end = served => end,
-        () = slot.in_excess() => Some("in favour of another, as max.connections are open".to_owned()),
+        () = slot.in_excess() => Some("max.connections reached; making room for another connection".to_owned()),
     };
-    broker.prober.closed(&heard);
+    broker.prober.closed(&heartbeat_source);
     broker.shares.disconnected(peer, &listener);
     if let Some(reason) = end {
         tracing::info!(%peer, reason, "closed connection");
@@ -138,9 +141,9 @@ async fn serve_open(
     stop: &CancellationToken,
 ) -> End {
     let session = origin.session.clone();
-    let is_guarded = broker.config.security.is_guarded(&origin.listener.name);
+    let requires_authentication = broker.config.security.is_guarded(&origin.listener.name);
     let mut connection = Connection {
-        is_guarded,
+        is_guarded: requires_authentication,
         slot,
         idle: broker.config.connections_max_idle(),
         frame_bytes_max: broker.config.socket_request_max_bytes(),
@@ -160,7 +163,7 @@ async fn serve_open(
         let running = std::pin::pin!(connection.run(stop));
         tokio::select! {
             end = meter.run(|| broker.quotas.limit_time(), running) => end,
-            reason = authentication::late(&session), if is_guarded => Some(reason),
+            reason = authentication::late(&session), if requires_authentication => Some(reason),
         }
     };
     connection.stream.close().await;
@@ -168,7 +171,7 @@ async fn serve_open(
 }
 
 struct Connection<'a> {
-    /// Whether the client has something to show.
+    /// True if the listener authenticates clients.
     is_guarded: bool,
     slot: &'a Slot,
     broker: Arc<Broker>,
@@ -178,22 +181,22 @@ struct Connection<'a> {
     in_flight: VecDeque<InFlight>,
     /// Size of the last whole frame, its prefix included.
     last_frame_bytes: usize,
-    /// Granted for the frame that is arriving now.
+    /// The memory permit for the frame that is currently arriving.
     memory: Grant,
-    /// When bytes came last.
+    /// The time of the last read.
     read_at: Instant,
     frame_bytes_max: usize,
     idle: Option<Duration>,
-    /// Requests may not be started, for the responses of other connections.
+    /// True if no request may start because the broker's response memory is full.
     is_gated: bool,
     turns: Turns,
 }
 
-/// What the connection turns to next.
+/// The next event that the connection handles.
 enum Step {
     Read(usize),
     Respond(Answered),
-    /// Other connections have sent their responses.
+    /// Response memory was freed, or the connection was unmuted.
     Room,
     Stop,
     Idle,
@@ -214,8 +217,8 @@ impl Connection<'_> {
                 Ok(Step::Read(_)) => self.read_at = Instant::now(),
                 Ok(Step::Room | Step::Stop) => {}
                 Ok(Step::Idle) => return self.idle_end(),
-                Ok(Step::Respond(answered)) => {
-                    if let Err(close) = self.respond(answered).await {
+                Ok(Step::Respond(completed)) => {
+                    if let Err(close) = self.respond(completed).await {
                         return close.reason();
                     }
                 }
@@ -224,7 +227,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Waits for the first of: a response at the front of the queue, bytes, the stop, the idle limit.
+    /// Waits for the next event: the front response is ready, bytes arrive, `stop` is cancelled, or the idle timeout expires.
     async fn step(&mut self, stop: &CancellationToken) -> std::io::Result<Step> {
         if let Some(until) = self.origin.meter.muted_until().filter(|_| !stop.is_cancelled()) {
             return Ok(self.step_muted(until, stop).await);
@@ -244,14 +247,14 @@ impl Connection<'_> {
         }
     }
 
-    /// Free space to make for a frame that is not charged.
+    /// Returns the buffer space to reserve for a frame that is not charged to the request memory.
     fn room(&self) -> usize {
         self.last_frame_bytes.clamp(READ_CHUNK_BYTES, READ_AHEAD_BYTES_MAX)
     }
 
     fn may_start(&self) -> bool {
         let response_bytes: usize = self.in_flight.iter().map(InFlight::response_bytes).sum();
-        // Whoever is refused is told so, and no more.
+        // After a failed authentication, only the error response is sent.
         !(self.is_guarded && self.origin.session.refusal().is_some())
             && self.in_flight.len() < REQUESTS_IN_FLIGHT_MAX
             && response_bytes < RESPONSE_BYTES_MAX
@@ -266,11 +269,11 @@ impl Connection<'_> {
 
     fn end_of_stream(&self) -> End {
         let is_whole = self.buffer.is_empty();
-        let torn = (!is_whole).then(|| format!("stream ended {} bytes into a frame", self.buffer.len()));
-        torn.or_else(|| self.origin.session.complaint().filter(|_| self.is_guarded))
+        let partial = (!is_whole).then(|| format!("stream ended {} bytes into a frame", self.buffer.len()));
+        partial.or_else(|| self.origin.session.complaint().filter(|_| self.is_guarded))
     }
 
-    /// Starts every whole frame of the buffer and makes room for the next read.
+    /// Starts a request for every complete frame in the buffer, and reserves space for the next read.
     async fn start_buffered_requests(&mut self) -> Result<(), Close> {
         while self.may_start() {
             self.is_gated = self.broker.response_memory.is_full();
@@ -284,7 +287,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Takes a whole frame off the buffer, or reserves what the next read needs.
+    /// Removes a complete frame from the buffer. If there is none, reserves space for the next read.
     async fn next_frame(&mut self) -> Result<Option<Bytes>, Close> {
         let Some(prefix) = self.buffer.first_chunk::<4>() else {
             if self.buffer.is_empty() {
@@ -292,7 +295,7 @@ impl Connection<'_> {
             }
             return Ok(None);
         };
-        let claimed = i32::from_be_bytes(*prefix);
+        let declared = i32::from_be_bytes(*prefix);
         let bytes_max = match self.is_guarded {
             true => authentication::frame_bytes_max(
                 &self.origin.session,
@@ -302,12 +305,12 @@ impl Connection<'_> {
             false => self.frame_bytes_max,
         };
         let length =
-            usize::try_from(claimed).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
+            usize::try_from(declared).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
                 let is_tls = prefix.starts_with(&TLS_HANDSHAKE) && matches!(self.stream, Stream::Plain(_));
                 Close::because(if is_tls {
-                    "the client speaks TLS, and this listener speaks plain text".to_owned()
+                    "the client uses TLS, but this listener is plaintext".to_owned()
                 } else {
-                    format!("request of {claimed} bytes is outside 0..={bytes_max}")
+                    format!("request of {declared} bytes is outside 0..={bytes_max}")
                 })
             })?;
         if self.buffer.len() < 4 + length && self.buffer.len() > UNACCOUNTED_FRAME_BYTES_MAX {
@@ -325,22 +328,22 @@ impl Connection<'_> {
         Ok(Some(if is_small { Bytes::copy_from_slice(&frame) } else { frame.freeze() }))
     }
 
-    /// Receives the rest of a large frame, charged for the room it makes. Requests in flight are answered first: their
-    /// memory may be what this frame waits for.
+    /// Receives the rest of a large frame and charges the buffer growth to the request memory. Requests in flight are completed
+    /// first, because this frame may need the memory that they hold.
     async fn receive_charged(&mut self, length: usize) -> Result<(), Close> {
-        while let Some(answered) = front_if_any(&mut self.in_flight, &self.broker.response_memory).await {
-            self.respond(answered).await?;
+        while let Some(completed) = front_if_any(&mut self.in_flight, &self.broker.response_memory).await {
+            self.respond(completed).await?;
         }
-        let mut patience = Patience::new(ARRIVAL);
+        let mut budget = Patience::new(ARRIVAL);
         while self.buffer.len() < 4 + length {
             let missing = 4 + length - self.buffer.len();
             if self.buffer.capacity() == self.buffer.len() {
-                // Doubling keeps a stalled frame at twice what really arrived.
+                // Doubling limits the buffer of a stalled frame to twice the bytes that have arrived.
                 let room = missing.min(self.buffer.len().max(self.room()));
                 self.broker.request_memory.grow(&mut self.memory, room).await;
                 self.buffer.reserve(room);
             }
-            if self.receive(length, &mut patience).await? == 0 {
+            if self.receive(length, &mut budget).await? == 0 {
                 return Err(Close::because(format!("stream ended with {missing} bytes of a frame missing")));
             }
             self.read_at = Instant::now();
@@ -348,12 +351,12 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Reads once, and nothing beyond the frame: a byte of the next one would keep the whole buffer. Only the client's time
-    /// counts against its patience, not the wait for memory.
-    async fn receive(&mut self, length: usize, patience: &mut Patience) -> Result<usize, Close> {
+    /// Reads once, and never past the end of the frame, because a byte of the next frame would keep the whole buffer alive. Only
+    /// the time spent waiting for the client counts against the budget, not the wait for memory.
+    async fn receive(&mut self, length: usize, budget: &mut Patience) -> Result<usize, Close> {
         loop {
-            let terms = if self.broker.request_memory.is_wanted() { PRESSED } else { ARRIVAL };
-            let Some(wait) = patience.wait(terms) else {
+            let limits = if self.broker.request_memory.is_wanted() { PRESSED } else { ARRIVAL };
+            let Some(wait) = budget.wait(limits) else {
                 return Err(Close::because(format!("frame of {length} bytes took too long to arrive")));
             };
             let started = Instant::now();
@@ -361,7 +364,7 @@ impl Connection<'_> {
             let mut rest = (&mut self.buffer).limit(missing);
             let read = timeout(wait, self.stream.read_buf(&mut rest)).await;
             let bytes = read.as_ref().map_or(0, |read| *read.as_ref().unwrap_or(&0));
-            patience.moved(started.elapsed(), bytes, terms);
+            budget.moved(started.elapsed(), bytes, limits);
             if let Ok(read) = read {
                 return read.map_err(Close::from_io);
             }
@@ -370,17 +373,17 @@ impl Connection<'_> {
 
     async fn start(&mut self, frame: Bytes, memory: Grant) -> Result<(), Close> {
         let bytes = frame.len() + 4;
-        let is_bare = self.is_guarded && self.origin.session.expects() == Expects::Message;
+        let is_raw_token = self.is_guarded && self.origin.session.expects() == Expects::Message;
         let request = match self.is_guarded {
             true => authentication::admit(&self.origin.session, frame)?,
             false => frames::parse_request(frame).map_err(|error| Close::because(error.to_string()))?,
         };
         let requests = &self.broker.metrics.requests;
         let mut timing = requests.started(request.key, bytes, self.read_at.into_std());
-        let turn = self.turns.next(self.in_flight.is_empty());
-        let mut response = match is_bare {
-            true => dispatch::bare_message(&self.broker, &self.origin, turn, request.body),
-            false => dispatch::dispatch(&self.broker, &self.origin, turn, request)?,
+        let position = self.turns.next(self.in_flight.is_empty());
+        let mut response = match is_raw_token {
+            true => dispatch::bare_message(&self.broker, &self.origin, position, request.body),
+            false => dispatch::dispatch(&self.broker, &self.origin, position, request)?,
         };
         let done = match futures::poll!(&mut response) {
             std::task::Poll::Ready(result) => Some(outgoing(result, &self.broker.response_memory)),
@@ -411,9 +414,9 @@ impl Connection<'_> {
         let pause_max = self.idle.unwrap_or(Duration::MAX);
         let waiting = self.in_flight.iter().filter_map(InFlight::finished);
         let held_bytes = charge.bytes() + waiting.map(|waiting| waiting.charge.bytes()).sum::<usize>();
-        let terms = Terms { pause_max, bytes_per_second_min: 1 };
-        let pace = Pace::new(terms, &self.broker.response_memory, held_bytes);
-        let bytes = write::response(&mut self.stream, response, pace).await.map_err(ordinary)?;
+        let limits = Terms { pause_max, bytes_per_second_min: 1 };
+        let timeouts = Pace::new(limits, &self.broker.response_memory, held_bytes);
+        let bytes = write::response(&mut self.stream, response, timeouts).await.map_err(ordinary)?;
         self.slot.active();
         Ok(bytes)
     }
@@ -426,7 +429,7 @@ fn outgoing(
     result.map(|response| response.map(|response| Outgoing::new(memory, response)))
 }
 
-/// Makes room only when there is something to read. Cancel safe.
+/// Reads into `buffer`, and reserves space only when the stream is readable. Cancel safe.
 async fn read(stream: &mut Stream, buffer: &mut BytesMut, room: usize) -> std::io::Result<usize> {
     if buffer.capacity() == buffer.len() {
         stream.readable().await?;
@@ -435,10 +438,10 @@ async fn read(stream: &mut Stream, buffer: &mut BytesMut, room: usize) -> std::i
     stream.read_buf(buffer).await
 }
 
-/// Resolves with the response at the front of the queue, never while the queue is empty. Cancel safe.
+/// Waits for the response at the front of the queue. Never completes if the queue is empty. Cancel safe.
 async fn front(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Answered {
     match front_if_any(in_flight, memory).await {
-        Some(answered) => answered,
+        Some(completed) => completed,
         None => std::future::pending().await,
     }
 }
@@ -462,7 +465,7 @@ async fn sleep(duration: Option<Duration>) {
     }
 }
 
-/// A peer that vanishes is an ordinary end; every other error is worth its log line.
+/// Converts an I/O error to a close reason. A peer disconnect is normal and is not logged.
 fn ordinary(error: std::io::Error) -> End {
     use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut};
     match error.kind() {

@@ -1,7 +1,7 @@
-//! The listeners: bind first, accept once the broker is ready to answer, stop on demand.
+//! The listeners. They bind first, accept connections once the broker is ready, and stop on request.
 //!
-//! Binding comes before recovery, so that a configured port 0 is known when the broker registers itself, and early
-//! clients wait in the backlog instead of being refused.
+//! Binding happens before recovery, so that the port assigned for a configured port 0 is known when the broker registers. Early
+//! clients also wait in the backlog instead of getting "connection refused".
 
 use std::io;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::request::connection_limits::{Refused, Slot};
 use crate::runtime::net::{SocketOptions, TcpListener, TcpStream, listen, prepare};
 use crate::runtime::task;
 
-/// Pause after an accept that failed for want of descriptors or memory.
+/// Delay after an accept that failed because of a lack of file descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Connections that are not served and stay open for a while. Others are closed at once.
+/// Maximum number of throttled connections that are kept open before they are closed. Further ones are closed immediately.
 const HELD_MAX: usize = 1_000;
 
 /// A listener with its socket.
@@ -35,13 +35,13 @@ pub(crate) struct Bound {
 }
 
 impl Bound {
-    /// Whether controllers are reached by it.
+    /// Returns true if this is a controller listener.
     pub(crate) fn is_controller(&self) -> bool {
         self.listener.is_controller
     }
 }
 
-/// Binds every listener of `config` and writes the ports that the system chose back into it.
+/// Binds every listener of `config` and stores the ports that the operating system assigned in `config`.
 pub(crate) async fn bind(config: &mut Config) -> anyhow::Result<Vec<Bound>> {
     let options = SocketOptions::new(&config.properties);
     let mut bound = Vec::with_capacity(config.listeners.len());
@@ -61,13 +61,13 @@ pub(crate) async fn bind(config: &mut Config) -> anyhow::Result<Vec<Bound>> {
 async fn bind_one(listener: &Listener, options: &SocketOptions) -> io::Result<TcpListener> {
     let host = if listener.bind_host.is_empty() { "::" } else { listener.bind_host.as_str() };
     match listen(host, listener.port, options).await {
-        // A machine without IPv6 still has every IPv4 address to listen on.
+        // On a machine without IPv6, listen on all IPv4 addresses.
         Err(_) if host == "::" => listen("0.0.0.0", listener.port, options).await,
         result => result,
     }
 }
 
-/// Accepts on every bound listener until `stop`; connections are tracked by `tasks`.
+/// Accepts connections on every bound listener until `stop` is cancelled. `tasks` tracks the connections.
 pub(crate) fn accept(broker: &Arc<Broker>, bound: Vec<Bound>, tasks: &TaskTracker, stop: &CancellationToken) {
     for bound in bound {
         let (broker, connections, stop) = (broker.clone(), tasks.clone(), stop.clone());
@@ -90,7 +90,7 @@ pub(crate) fn accept(broker: &Arc<Broker>, bound: Vec<Bound>, tasks: &TaskTracke
     }
 }
 
-/// The next connection that may be served. While there is no room for one, nobody else is accepted on its listener.
+/// Returns the next admitted connection. While it waits for a free slot, this listener accepts no other connection.
 async fn next(broker: &Arc<Broker>, bound: &Bound) -> (Slot, Origin, TcpStream) {
     let Bound { listener, socket, options } = bound;
     loop {
@@ -108,7 +108,7 @@ async fn next(broker: &Arc<Broker>, bound: &Bound) -> (Slot, Origin, TcpStream) 
                 Ok(()) => {
                     return (slot, Origin::new(peer, listener.clone()), stream);
                 }
-                Err(error) => tracing::debug!(%error, %peer, "peer left before it was served"),
+                Err(error) => tracing::debug!(%error, %peer, "peer disconnected before it was served"),
             },
             Err(Refused::TooFast(pause)) => {
                 broker.metrics.connections.of(&listener.name).throttled();
@@ -116,13 +116,13 @@ async fn next(broker: &Arc<Broker>, bound: &Bound) -> (Slot, Origin, TcpStream) 
             }
             Err(Refused::TooMany(max)) => {
                 broker.metrics.connections.of(&listener.name).refused();
-                tracing::info!(%peer, max, "refused a connection: the address has as many as it may have");
+                tracing::info!(%peer, max, "rejected a connection: the address has reached its connection limit");
             }
         }
     }
 }
 
-/// Closes a connection after a pause, so that its client does not come again at once.
+/// Closes a connection after a delay, so that the client does not reconnect immediately.
 fn hold(stream: TcpStream, pause: Duration) {
     static HELD: Semaphore = Semaphore::const_new(HELD_MAX);
     if let Ok(permit) = HELD.try_acquire() {
@@ -133,12 +133,12 @@ fn hold(stream: TcpStream, pause: Duration) {
     }
 }
 
-/// Tells if the future has to wait.
-async fn delayed<F: Future>(future: F, tell: impl FnOnce()) -> F::Output {
+/// Awaits `future`, and calls `on_delay` if it is not ready immediately.
+async fn delayed<F: Future>(future: F, on_delay: impl FnOnce()) -> F::Output {
     let mut future = std::pin::pin!(future);
     if let Poll::Ready(output) = futures::poll!(&mut future) {
         return output;
     }
-    tell();
+    on_delay();
     future.await
 }

@@ -1,4 +1,4 @@
-//! A snapshot on its way from the leader: pieces gather in a file that gets its name when it is whole.
+//! Download of a snapshot from the leader. Chunks are written to a temporary file, which is renamed when it is complete.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use super::log::MetadataLog;
 use super::snapshot;
 use super::snapshots::Written;
 
-/// The extension of a partial download. Both Milena and Apache Kafka remove a `.checkpoint.part` at their start.
+/// The extension of a partial download. Both Milena and Apache Kafka remove `.checkpoint.part` files at startup.
 pub(super) const EXTENSION: &str = "fetched.checkpoint.part";
 
-/// The file that gathers the pieces.
+/// A snapshot download in progress.
 #[derive(Debug)]
 pub(super) struct Download {
     id: LogEnd,
@@ -24,7 +24,7 @@ pub(super) struct Download {
 }
 
 impl Download {
-    /// Stores a piece; yields the snapshot once it is whole and on the disk.
+    /// Writes a chunk. Returns the snapshot once it is complete and synced to disk.
     pub(super) fn take(
         current: &mut Option<Self>,
         disk: &dyn Disk,
@@ -34,7 +34,7 @@ impl Download {
         let path = log.snapshots.path(chunk.id);
         if chunk.position == 0 || current.as_ref().is_none_or(|download| download.id != chunk.id) {
             let partial = path.with_extension(EXTENSION);
-            let file = disk.open(&partial, Open::Create).context("make a snapshot's file")?;
+            let file = disk.open(&partial, Open::Create).context("create a snapshot file")?;
             file.set_len(0)?;
             *current = Some(Self { id: chunk.id, partial, file });
         }
@@ -44,7 +44,7 @@ impl Download {
             return Ok(None);
         }
         download.file.sync()?;
-        let whole = snapshot::read(disk, &download.partial)?.context("the snapshot is gone")?;
+        let whole = snapshot::read(disk, &download.partial)?.context("the downloaded snapshot file is missing")?;
         disk.rename(&download.partial, &path)?;
         disk.sync_dir(path.parent().unwrap_or(&path))?;
         *current = None;

@@ -1,4 +1,4 @@
-//! `quorum-state`: what a voter must not forget, in Kafka's JSON.
+//! The `quorum-state` file: the election state that a voter must persist, in Kafka's JSON format.
 //!
 //! | data_version | kraft.version | fields |
 //! |---|---|---|
@@ -18,14 +18,14 @@ use serde::{Deserialize, Serialize};
 const NAME: &str = "quorum-state";
 const NOBODY: i32 = -1;
 
-/// The file of one replica.
+/// The `quorum-state` file of one replica.
 #[derive(Debug)]
 pub(super) struct ElectionFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
 }
 
-/// Both versions in one; what a version lacks is left out when it is written and ignored when it is read.
+/// The fields of both versions. Fields that a version does not have are omitted on write and ignored on read.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contents {
@@ -51,11 +51,11 @@ struct Voter {
 }
 
 impl ElectionFile {
-    pub(super) fn new(disk: Arc<dyn Disk>, folder: &Path) -> Self {
-        Self { disk, path: folder.join(NAME) }
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        Self { disk, path: dir.join(NAME) }
     }
 
-    /// What was written last; the state of a voter that never saw an election where there is no file.
+    /// Reads the stored state. Returns the initial state if the file does not exist.
     pub(super) fn read(&self) -> anyhow::Result<ElectionState> {
         let text = match self.disk.read(&self.path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(ElectionState::default()),
@@ -77,7 +77,7 @@ impl ElectionFile {
         })
     }
 
-    /// Replaces the file; it is on the disk when this returns. Static `voters` are named in it.
+    /// Replaces the file and syncs it to disk. With static voters, the file also lists `voters`.
     pub(super) fn write(&self, state: &ElectionState, voters: &VoterSet) -> anyhow::Result<()> {
         let voted_directory = state.voted.map_or(Uuid::nil(), |voted| voted.directory_id);
         let is_static = voters.kraft_version == 0;

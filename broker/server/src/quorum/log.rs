@@ -1,11 +1,13 @@
-//! `__cluster_metadata-0` on disk: batches of metadata records and of control records, in Kafka's bytes, and the
-//! snapshots that stand for what was cut off its start.
+//! `__cluster_metadata-0` on disk: batches of metadata records and control records in Kafka's format, and the snapshots that
+//! replace the deleted start of the log.
 //!
-//! Data batches carry framed records (KIP-631), control batches the beginnings of epochs (KIP-595). Everything is
-//! flushed before it counts. What is appended between two flushes is one batch, and a batch is written only after the
-//! one before is flushed: a crash can tear the last batch and no other, so damage before it is refused at the start
-//! instead of being cut off. A follower that catches up writes many batches at once, and notes before where they begin
-//! (`unsynced`). Below the latest snapshot nothing is read: a new segment begins with every snapshot.
+//! Data batches contain framed records (KIP-631); control batches mark the start of an epoch (KIP-595). Records count only after
+//! they are flushed. The records appended between two flushes form one batch, and a batch is written only after the previous one
+//! is flushed. A crash can therefore leave only the last batch partially written. Damage before that batch fails the startup
+//! instead of being truncated.
+//!
+//! A follower that catches up writes many batches at once, and first records their start offset (`unsynced`). The log is never
+//! read below the latest snapshot, and every snapshot starts a new segment.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,13 +33,13 @@ use super::voters;
 
 /// Bytes read at a time while the log is replayed.
 const REPLAY_READ_BYTES: usize = 1 << 20;
-/// Bytes of gathered records from which on they are written without waiting for the flush.
+/// Pending records are written without waiting for the flush once they reach this size.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a batch from which on the next record goes into a new one. Replicas refuse batches that are larger than 8 MiB;
-/// only a metadata transaction comes this far.
+/// Once a batch reaches this size, the next record starts a new batch. Replicas reject batches larger than 8 MiB. Only a metadata
+/// transaction can reach this size.
 const BATCH_BYTES_MAX: usize = 7 << 20;
 
-/// Sets of voters that records name, with the offsets of these.
+/// Voter sets found in control records, each with the offset of its record.
 type Named = Vec<(Offset, VoterSet)>;
 
 /// The metadata log.
@@ -49,7 +51,8 @@ pub(super) struct MetadataLog {
     /// Records to be written as one batch with the next flush.
     pending: BatchBuilder,
     pending_epoch: LeaderEpoch,
-    /// When the first of them came: the timestamp of all, as the KRaft client of Apache Kafka reads no others in one batch.
+    /// Time of the first pending record. All records of the batch get this timestamp, because Apache Kafka's KRaft client cannot
+    /// read a batch with different timestamps.
     pending_since: Timestamp,
     /// Whether a batch was written and not flushed.
     is_unflushed: bool,
@@ -58,15 +61,15 @@ pub(super) struct MetadataLog {
 }
 
 impl MetadataLog {
-    /// Opens the log; what a crash left behind the last whole batch is cut off.
+    /// Opens the log and truncates any partial write after the last complete batch.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
-        folder: &Path,
+        dir: &Path,
         properties: &Properties,
         now: Timestamp,
     ) -> anyhow::Result<Self> {
-        let mut snapshots = Snapshots::open(disk.clone(), folder, Limits::new(properties), now)?;
-        let unsynced = Unsynced::new(disk.clone(), folder);
+        let mut snapshots = Snapshots::open(disk.clone(), dir, Limits::new(properties), now)?;
+        let unsynced = Unsynced::new(disk.clone(), dir);
         let opening = Opening {
             recovery_point: snapshots.latest().map(|id| id.offset),
             now,
@@ -74,14 +77,14 @@ impl MetadataLog {
             unsynced_from: unsynced.read()?,
             ..Opening::default()
         };
-        let log = Log::open(disk, folder, config(properties), opening)?;
+        let log = Log::open(disk, dir, config(properties), opening)?;
         unsynced.end()?;
         if let Some(repair) = log.repair() {
             tracing::warn!(
                 bytes = repair.bytes,
                 reason = repair.reason,
                 side_files = ?repair.side_files,
-                "cut off the torn end of the metadata log"
+                "truncated a partial write at the end of the metadata log"
             );
         }
         snapshots.reconcile(&log)?;
@@ -97,18 +100,18 @@ impl MetadataLog {
         })
     }
 
-    /// The end of the log, with what is not flushed yet.
+    /// Returns the end of the log, including unflushed records.
     pub(super) fn end(&self) -> LogEnd {
         let written = self.log.end_offset();
         if !self.pending.is_empty() {
             let offset = written + i64::from(self.pending.count());
             return LogEnd { offset, epoch: self.pending_epoch };
         }
-        let of_snapshot = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
-        LogEnd { offset: written, epoch: self.log.last_epoch().unwrap_or_else(of_snapshot) }
+        let snapshot_epoch = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
+        LogEnd { offset: written, epoch: self.log.last_epoch().unwrap_or_else(snapshot_epoch) }
     }
 
-    /// What the latest snapshot says, and the voters that the log after it names, by the offsets of their records.
+    /// Loads the latest snapshot, and collects the voter sets in the log after it with their offsets.
     pub(super) fn open_state(&mut self) -> anyhow::Result<(MetadataLoader, VoterHistory)> {
         let snapshot = self.snapshots.read_latest()?;
         let start = self.snapshots.latest().map_or(Offset(0), |id| id.offset);
@@ -130,7 +133,7 @@ impl MetadataLog {
         Ok((loader, VoterHistory { base, recorded }))
     }
 
-    /// Replays what `loader` does not have yet, up to `end`.
+    /// Replays the records that `loader` does not have yet, up to `end`.
     pub(super) fn replay(&self, loader: &mut MetadataLoader, end: Offset) -> anyhow::Result<()> {
         let mut next = loader.current().next_offset();
         while let Some(bytes) = self.read_committed(next, end)? {
@@ -138,7 +141,7 @@ impl MetadataLog {
                 let batch = batch.context("the metadata log is damaged")?;
                 let header = batch.header();
                 for (offset, record) in (header.base_offset.0..).map(Offset).zip(metadata_records(&batch)?) {
-                    // A snapshot of Apache Kafka ends where a batch does; nothing is replayed twice should one not.
+                    // Apache Kafka's snapshots end at a batch boundary. If one does not, this check prevents a second replay.
                     if offset >= next {
                         loader.replay(offset, &record)?;
                     }
@@ -150,7 +153,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Whole batches from `next` on, none at `end`.
+    /// Reads complete batches starting at `next`. Returns `None` once `next` reaches `end`.
     fn read_committed(&self, next: Offset, end: Offset) -> anyhow::Result<Option<Bytes>> {
         if next >= end {
             return Ok(None);
@@ -161,7 +164,7 @@ impl MetadataLog {
         Ok(Some(bytes))
     }
 
-    /// What a follower that is at `from` gets: flushed batches, about `bytes_max` of them.
+    /// Reads about `bytes_max` bytes of flushed batches for a follower that fetches at offset `from`.
     pub(super) fn read_flushed(&self, from: Offset, bytes_max: usize) -> anyhow::Result<Bytes> {
         let end_offset = self.log.durable_end();
         if from >= end_offset {
@@ -171,17 +174,16 @@ impl MetadataLog {
         self.log.read(from, limits)?.into_bytes().context("read the metadata log")
     }
 
-    /// Appends the batches of a leader as they are, and flushes them. Yields the voters they name.
+    /// Appends the leader's batches unchanged and flushes them. Returns the voter sets that they contain.
     ///
-    /// # Errors
-    /// `Ok(None)` where they are no batches that follow the log: none of them is appended then.
+    /// Returns `Ok(None)` and appends nothing if the bytes are not valid batches that continue the log.
     pub(super) fn append_fetched(
         &mut self,
         bytes: Bytes,
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> anyhow::Result<Option<Named>> {
-        let Some((batches, named)) = self.check_fetched(bytes, epoch) else { return Ok(None) };
+        let Some((batches, voter_sets)) = self.check_fetched(bytes, epoch) else { return Ok(None) };
         let place = |batch| {
             let header = RecordBatch::header(batch);
             Placed { batch, base_offset: header.base_offset, leader_epoch: header.leader_epoch }
@@ -199,14 +201,14 @@ impl MetadataLog {
             self.snapshots.uncovered(batch.size_bytes());
             self.last_timestamp = self.last_timestamp.max(batch.header().max_timestamp);
         }
-        Ok(Some(named))
+        Ok(Some(voter_sets))
     }
 
     fn check_fetched(&self, bytes: Bytes, epoch: LeaderEpoch) -> Option<(Vec<RecordBatch>, Named)> {
         let (mut next, mut last_epoch) = (self.log.end_offset(), self.end().epoch);
-        let (mut whole, mut named) = (Vec::new(), Vec::new());
+        let (mut complete, mut voter_sets) = (Vec::new(), Vec::new());
         for batch in batches(bytes) {
-            // The last one may be cut off.
+            // The last batch may be incomplete.
             let Ok(batch) = batch else { break };
             let header = batch.header();
             let follows = header.base_offset == next
@@ -215,25 +217,25 @@ impl MetadataLog {
             if !follows || metadata_records(&batch).is_err() {
                 tracing::error!(
                     offset = next.0,
-                    "the leader of the metadata log sent what does not follow it"
+                    "the quorum leader sent a batch that is invalid or does not continue the local metadata log"
                 );
                 return None;
             }
-            named.extend(voters_of(&batch).ok()?);
+            voter_sets.extend(voters_of(&batch).ok()?);
             (next, last_epoch) = (header.next_offset(), header.leader_epoch);
-            whole.push(batch);
+            complete.push(batch);
         }
-        (!whole.is_empty()).then_some((whole, named))
+        (!complete.is_empty()).then_some((complete, voter_sets))
     }
 
-    /// Cuts the log where it parts from one whose `end.epoch` ends at `end.offset`. Yields the new end.
+    /// Truncates the log where it diverges from a log whose epoch `end.epoch` ends at `end.offset`. Returns the new end.
     pub(super) fn truncate(&mut self, end: LogEnd) -> anyhow::Result<LogEnd> {
         let own = self.end_of_epoch(end.epoch);
         self.log.truncate_to(own.offset.min(end.offset))?;
         Ok(self.end())
     }
 
-    /// Puts a snapshot that was fetched in place of the log.
+    /// Replaces the log with a fetched snapshot.
     pub(super) fn install(&mut self, written: Written) -> anyhow::Result<(MetadataLoader, Option<VoterSet>)> {
         self.snapshots.written(written);
         self.log.truncate_fully(written.id.offset)?;
@@ -244,7 +246,7 @@ impl MetadataLog {
         Ok((loader, snapshot.voters.as_ref().map(voters::from_record)))
     }
 
-    /// Appends the first batch of an epoch: who leads, and who votes where the log does not say so yet.
+    /// Appends the first batch of an epoch: the leader change record, plus the voter set if the log does not contain it yet.
     pub(super) fn append_epoch_start(
         &mut self,
         (leader, epoch): (NodeId, LeaderEpoch),
@@ -252,15 +254,15 @@ impl MetadataLog {
         recorded: Option<&VoterSet>,
         now: Timestamp,
     ) -> anyhow::Result<()> {
-        // Apache Kafka reads version 0 alone, which names no directories.
-        let named = |keys: &[ReplicaKey]| {
+        // Apache Kafka reads only version 0, which has no directory ids.
+        let to_voters = |keys: &[ReplicaKey]| {
             keys.iter().map(|key| Voter { voter_id: key.id.0, ..Voter::default() }).collect()
         };
         let change = LeaderChangeMessage {
             version: 0,
             leader_id: leader.0,
-            voters: named(voters),
-            granting_voters: named(granting),
+            voters: to_voters(voters),
+            granting_voters: to_voters(granting),
         };
         self.write_pending(now)?;
         let mut builder = BatchBuilder::control(ControlRecordType::LeaderChange, now, &change.to_bytes(0));
@@ -270,8 +272,8 @@ impl MetadataLog {
         self.write(builder, epoch, now)
     }
 
-    /// Appends who votes from here on, and the level of `kraft.version` where it was `before`. Yields the offset of the
-    /// record that names them.
+    /// Appends a new voter set, preceded by the `kraft.version` level if it differs from `before`. Returns the offset of the
+    /// voters record.
     pub(super) fn append_voters(
         &mut self,
         voters: &VoterSet,
@@ -339,7 +341,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Makes everything durable.
+    /// Writes the pending records and flushes the log to disk.
     pub(super) fn flush(&mut self, now: Timestamp) -> anyhow::Result<()> {
         self.write_pending(now)?;
         self.log.flush()?;
@@ -347,12 +349,12 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Whether a flush would make more durable than there is.
+    /// Returns true if there are pending or unflushed records.
     pub(super) fn is_dirty(&self) -> bool {
         self.is_unflushed || !self.pending.is_empty()
     }
 
-    /// Begins a snapshot of what `loader` has replayed, with the voters of that moment.
+    /// Starts a snapshot of the state that `loader` has replayed, with the voter set at that offset.
     pub(super) fn begin_snapshot(
         &mut self,
         loader: &MetadataLoader,
@@ -362,8 +364,8 @@ impl MetadataLog {
         self.snapshots.begun(now);
         self.log.begin_segment(now)?;
         let offset = loader.current().next_offset();
-        let of_snapshot = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
-        let epoch = self.log.epoch_of(Offset(offset.0 - 1)).unwrap_or_else(of_snapshot);
+        let snapshot_epoch = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
+        let epoch = self.log.epoch_of(Offset(offset.0 - 1)).unwrap_or_else(snapshot_epoch);
         Ok(Contents {
             id: LogEnd { offset, epoch },
             image: loader.current().clone(),
@@ -372,12 +374,12 @@ impl MetadataLog {
         })
     }
 
-    /// Removes the oldest snapshots and what they cover, as far as the limits ask for it.
+    /// Deletes the oldest snapshots and the log segments that they cover, as required by the retention limits.
     pub(super) fn clean(&mut self, now: Timestamp) -> anyhow::Result<()> {
         self.snapshots.clean(&self.log, now)
     }
 
-    /// Makes everything durable, indexes included.
+    /// Flushes the log and its indexes to disk.
     pub(super) fn close(&self) -> anyhow::Result<()> {
         Ok(self.log.close()?)
     }
@@ -396,7 +398,7 @@ impl LogView for MetadataLog {
             }
             _ => LogEnd::default(),
         };
-        // What lies before the log ended where its first snapshot does, even if none of its records is left.
+        // The epoch before the log start ends at the earliest snapshot, even if none of its records remain.
         let before = self.snapshots.earliest().filter(|id| id.epoch <= epoch && id.epoch > known.epoch);
         before.unwrap_or(known)
     }
@@ -410,7 +412,7 @@ impl LogView for MetadataLog {
     }
 }
 
-/// The voters that the latest snapshot names, and those of the log behind it.
+/// The voter set of the latest snapshot and the voter sets in the log after it.
 pub(super) struct VoterHistory {
     pub(super) base: VoterSet,
     pub(super) recorded: Vec<(Offset, VoterSet)>,
@@ -425,12 +427,12 @@ fn load(snapshot: &Snapshot, next: Offset) -> anyhow::Result<MetadataLoader> {
     Ok(loader)
 }
 
-/// The voters that a batch names, with the offsets of their records.
+/// Returns the voter sets in a batch, each with the offset of its record.
 fn voters_of(batch: &RecordBatch) -> anyhow::Result<Vec<(Offset, VoterSet)>> {
-    let named =
+    let voter_records =
         control_records(batch)?.into_iter().filter(|(_, kind, _)| *kind == ControlRecordType::KRaftVoters);
     let set = |(offset, _, value)| Ok((offset, voters::from_record(&VotersRecord::from_bytes(value, 0)?)));
-    named.map(set).collect()
+    voter_records.map(set).collect()
 }
 
 fn config(properties: &Properties) -> LogConfig {
@@ -456,9 +458,9 @@ mod tests {
     fn the_records_of_a_batch_have_one_timestamp() {
         let disk = Arc::new(MemDisk::new());
         let properties = Properties::default();
-        let folder = Path::new("/memory");
-        disk.create_dir_all(folder).unwrap();
-        let mut log = MetadataLog::open(disk, folder, &properties, Timestamp(1)).unwrap();
+        let dir = Path::new("/memory");
+        disk.create_dir_all(dir).unwrap();
+        let mut log = MetadataLog::open(disk, dir, &properties, Timestamp(1)).unwrap();
         for ms in [5, 6, 9] {
             log.append_records(&[EndTransactionRecord {}.into()], LeaderEpoch(1), Timestamp(ms)).unwrap();
         }
@@ -497,8 +499,8 @@ mod tests {
         let follow = |disk: &MemDisk, flushed: &mut i64| -> anyhow::Result<()> {
             let mut log = try_open(disk)?;
             for (from, count) in [(0, 1), (1, 7), (8, 1), (9, 5)] {
-                let named = log.append_fetched(fetched(from, count), LeaderEpoch(1), Timestamp(1))?;
-                assert_eq!(named, Some(Vec::new()));
+                let voter_sets = log.append_fetched(fetched(from, count), LeaderEpoch(1), Timestamp(1))?;
+                assert_eq!(voter_sets, Some(Vec::new()));
                 *flushed = from + count;
             }
             assert_eq!(log.append_fetched(fetched(15, 1), LeaderEpoch(1), Timestamp(1))?, None, "a gap");
@@ -541,7 +543,7 @@ mod tests {
         append(&mut log);
         assert!(begin(&mut log, None).unwrap());
         append(&mut log);
-        assert!(begin(&mut log, Some(5)).is_err(), "an input/output error is not to be waited out");
+        assert!(begin(&mut log, Some(5)).is_err(), "an I/O error is not retried");
         let mut log = open(disk.crash(Survival::None));
         let (mut loader, _) = log.open_state().unwrap();
         log.replay(&mut loader, log.end().offset).unwrap();

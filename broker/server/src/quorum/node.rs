@@ -1,17 +1,17 @@
-//! This process's replica of the metadata log: elections, the log, the image it makes, and the controller while it leads.
+//! The local replica of the metadata log: elections, the log, the metadata image, and the controller while this node leads.
 //!
-//! Synchronous, without a clock or a socket of its own: the worker feeds it what peers and callers say and does the
-//! [`Action`]s it asks for; a simulation can do the same.
+//! The code is synchronous and uses no clock or socket. The worker passes in the messages of peers and callers and executes the
+//! resulting [`Action`]s. A simulation can do the same.
 //!
-//! | what happens | what follows |
+//! | event | result |
 //! |---|---|
-//! | a replica's request, its answer, a deadline | [`Raft::step`], and each of its outputs in order |
-//! | the high watermark moves | the log is replayed up to it, the image is published, callers below it are answered |
-//! | it passes the start of this node's epoch | the controller claims the cluster: it goes on from the committed image |
-//! | leadership is lost | the controller is dropped, its callers hear NOT_CONTROLLER |
-//! | a caller asks the controller | records are appended and replayed by it; the answer waits for their commit |
+//! | a replica's request or response, or a deadline | [`Raft::step`] runs and its outputs are executed in order |
+//! | the high watermark advances | the log is replayed up to it, the image is published, committed responses are sent |
+//! | the first batch of this node's epoch is committed | the controller becomes active, starting from the committed image |
+//! | leadership is lost | the controller is dropped and its callers get NOT_CONTROLLER |
+//! | a controller request | the records are appended and replayed by the controller; the response waits for their commit |
 //!
-//! Requests that have gathered while the log was being flushed share the next flush.
+//! Requests that arrive during a flush share the next flush.
 
 mod voting;
 
@@ -40,29 +40,29 @@ use super::snapshots::Written;
 use super::{QuorumLeader, new_log, registration, serve, voters};
 use crate::config::Config;
 
-/// What the node asks of whoever drives it.
+/// An action that the caller of the node must execute.
 #[derive(Debug)]
 pub(super) enum Action {
-    /// Send to another replica; the answer comes back as [`Input::Answered`].
+    /// Send a request to another replica. The response is passed back as [`Input::Answered`].
     Send { id: RequestId, to: Address, request: PeerRequest },
-    /// Answer another replica.
+    /// Respond to another replica.
     Answer { ticket: Ticket, answer: PeerAnswer },
-    /// Answer a caller of the controller: what was decided is in images from `offset` on.
+    /// Respond to a controller request. The result is visible in images from `offset` on.
     Reply { ticket: Ticket, reply: ControllerReply, offset: Offset },
-    /// Show a newer image to the broker.
+    /// Publish a new image to the broker.
     Publish(Arc<MetadataImage>),
-    /// The leader, or what is known of it, changed.
+    /// The leader or the information about it changed.
     LeaderChanged,
 }
 
-/// A reply that waits for the commit of everything below `end`.
+/// A response that waits until all records below `end` are committed.
 struct Parked {
     end: Offset,
     ticket: Ticket,
     reply: ControllerReply,
 }
 
-/// One replica.
+/// The local replica of the metadata log.
 pub(super) struct Node {
     pub(super) config: Arc<Config>,
     pub(super) disk: Arc<dyn Disk>,
@@ -71,9 +71,9 @@ pub(super) struct Node {
     pub(super) raft: Raft,
     /// Committed records only.
     loader: MetadataLoader,
-    /// The controller of this node, while it is the active one.
+    /// The controller, while this node is the active controller.
     pub(super) controller: Option<Controller>,
-    /// Where the first batch of this node's epoch ends, while it leads.
+    /// End offset of the first batch of this node's epoch. The controller becomes active once it is committed.
     claim_at: Option<Offset>,
     election_file: ElectionFile,
     parked: VecDeque<Parked>,
@@ -83,7 +83,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Opens the log of a formatted directory. `seed` feeds elections, placement and topic ids.
+    /// Opens the log of a formatted directory. `seed` is the random seed for elections, replica placement and topic ids.
     pub(super) fn open(
         config: Arc<Config>,
         disk: Arc<dyn Disk>,
@@ -121,18 +121,18 @@ impl Node {
         })
     }
 
-    /// What is to be done since the last call.
+    /// Returns the actions produced since the last call.
     pub(super) fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// When [`Node::on_deadline`] is due.
+    /// Returns the time at which [`Node::on_deadline`] must be called next.
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
         let controller = self.controller.as_ref().and_then(Machine::next_deadline);
         [self.raft.next_deadline(), controller].into_iter().flatten().min()
     }
 
-    /// Does what time has made due.
+    /// Handles the expired timers of the controller and of Raft.
     pub(super) fn on_deadline(&mut self, now: Timestamp) -> anyhow::Result<()> {
         if let Some(controller) = &mut self.controller {
             controller.set_alone(!self.raft.has_followers());
@@ -143,7 +143,7 @@ impl Node {
         self.step(now, Input::Deadline)
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns this node's view of the quorum leader.
     pub(super) fn leader(&self) -> QuorumLeader {
         QuorumLeader {
             id: self.raft.leader(),
@@ -154,33 +154,33 @@ impl Node {
         }
     }
 
-    /// What DescribeQuorum tells; `None` where this node does not lead.
+    /// Returns the data for a DescribeQuorum response, or `None` if this node is not the leader.
     pub(super) fn view(&self, now: Timestamp) -> Option<(QuorumView, VoterSet)> {
         self.raft.view(now).map(|view| (view, self.raft.voters().clone()))
     }
 
-    /// The newest image that holds committed records alone.
+    /// Returns the latest image that contains only committed records.
     pub(super) fn image(&self) -> &MetadataImage {
         self.loader.published()
     }
 
-    /// Asks the controller, whose answer comes as [`Action::Reply`]. What it decides is on the disk after
-    /// [`Node::flush`].
+    /// Submits a request to the controller. The response is returned as [`Action::Reply`]. The resulting records are durable
+    /// after [`Node::flush`].
     pub(super) fn submit(
         &mut self,
         now: Timestamp,
-        ticket: Ticket,
+        call_id: Ticket,
         request: ControllerRequest,
     ) -> anyhow::Result<()> {
         let Some(controller) = &mut self.controller else {
-            self.refuse(ticket);
+            self.refuse(call_id);
             return Ok(());
         };
         controller.set_alone(!self.raft.has_followers());
         if let Some((level, _)) = self.raft.next_kraft_version() {
             controller.set_kraft_version_max(level);
         }
-        let outcome = controller.handle(now, ticket, request);
+        let outcome = controller.handle(now, call_id, request);
         self.take_outcome(outcome, now)
     }
 
@@ -194,8 +194,8 @@ impl Node {
             None => self.append(&outcome.records, now)?,
         }
         let end = self.log.end().offset;
-        let parked = outcome.replies.into_iter().map(|(ticket, reply)| Parked { end, ticket, reply });
-        self.parked.extend(parked);
+        let pending = outcome.replies.into_iter().map(|(call_id, reply)| Parked { end, ticket: call_id, reply });
+        self.parked.extend(pending);
         Ok(())
     }
 
@@ -208,7 +208,7 @@ impl Node {
         Ok(())
     }
 
-    /// Makes durable what was appended; what that commits is published and answered.
+    /// Flushes the appended records. Publishes the records that this commits and sends their responses.
     pub(super) fn flush(&mut self, now: Timestamp) -> anyhow::Result<()> {
         if self.log.is_dirty() {
             self.log.flush(now)?;
@@ -218,10 +218,10 @@ impl Node {
         Ok(())
     }
 
-    /// Takes in what a peer or a clock says.
+    /// Handles a message from a peer or a timer event.
     pub(super) fn step(&mut self, now: Timestamp, input: Input) -> anyhow::Result<()> {
         let mut inputs = VecDeque::new();
-        // A peer may end this leadership: what it appended is then to be counted like any follower's.
+        // The input may end this node's leadership. Its appended records must then count like those of any follower.
         if self.log.is_dirty() {
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));
@@ -248,9 +248,9 @@ impl Node {
         match output {
             Output::Persist(state) => self.persist(state)?,
             Output::Send { id, to, request } => self.actions.push(Action::Send { id, to, request }),
-            Output::Answer { ticket, answer } => {
-                let answer = serve::fill(answer, &self.log, &*self.disk, &self.config)?;
-                self.actions.push(Action::Answer { ticket, answer });
+            Output::Answer { ticket: call_id, answer: response } => {
+                let response = serve::fill(response, &self.log, &*self.disk, &self.config)?;
+                self.actions.push(Action::Answer { ticket: call_id, answer: response });
             }
             Output::Lead { epoch, voters, granting } => {
                 let current = self.raft.voters();
@@ -266,8 +266,8 @@ impl Node {
             Output::Resigned => self.step_down(),
             Output::AppendVoters(voters) => self.append_voters(voters, now, inputs)?,
             Output::Append(bytes) => match self.log.append_fetched(bytes, self.raft.epoch(), now)? {
-                Some(named) => {
-                    inputs.extend(named.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }));
+                Some(voter_sets) => {
+                    inputs.extend(voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }));
                     inputs.push_back(Input::Flushed(self.log.end()));
                 }
                 None => inputs.push_back(Input::Rejected),
@@ -276,7 +276,7 @@ impl Node {
                 let end = self.log.truncate(end)?;
                 tracing::info!(
                     offset = end.offset.0,
-                    "cut the metadata log where the leader's parts from it"
+                    "truncated the metadata log to the divergence offset"
                 );
                 inputs.push_back(Input::Truncated { end });
             }
@@ -302,7 +302,7 @@ impl Node {
         self.loader = loader;
         self.publish()?;
         let offset = Offset(written.id.offset.0 - 1);
-        // Nothing that the log said is left, wherever it ended.
+        // The snapshot replaces the whole log, regardless of where the log ended.
         inputs.push_back(Input::Truncated { end: self.log.end() });
         inputs.extend(voters.map(|voters| Input::Voters { offset, voters }));
         inputs.push_back(Input::Flushed(self.log.end()));
@@ -328,7 +328,7 @@ impl Node {
         Ok(())
     }
 
-    /// Everything of former epochs is committed: this node's controller decides from here on.
+    /// Activates this node's controller. All records of earlier epochs are committed at this point.
     fn claim(&mut self, now: Timestamp) -> anyhow::Result<()> {
         registration::warn_of_unserved(self.loader.published());
         let settings = registration::settings(&self.config, &self.dir.meta.cluster_id, self.raft.voters());
@@ -363,27 +363,27 @@ impl Node {
             tracing::info!(epoch = self.raft.epoch().0, "this node's controller is no longer the active one");
             self.actions.push(Action::LeaderChanged);
         }
-        for parked in std::mem::take(&mut self.parked) {
-            self.refuse(parked.ticket);
+        for pending in std::mem::take(&mut self.parked) {
+            self.refuse(pending.ticket);
         }
     }
 
-    fn refuse(&mut self, ticket: Ticket) {
+    fn refuse(&mut self, call_id: Ticket) {
         let reply = ControllerReply::Refused(Refusal::from(ErrorCode::NotController));
-        self.actions.push(Action::Reply { ticket, reply, offset: Offset(0) });
+        self.actions.push(Action::Reply { ticket: call_id, reply, offset: Offset(0) });
     }
 
-    /// Answers everybody whose records are committed.
+    /// Sends the pending responses whose records are committed.
     fn release(&mut self) {
         let committed = self.raft.committed();
-        while let Some(Parked { end, ticket, reply }) =
-            self.parked.pop_front_if(|parked| parked.end <= committed)
+        while let Some(Parked { end, ticket: call_id, reply }) =
+            self.parked.pop_front_if(|pending| pending.end <= committed)
         {
-            self.actions.push(Action::Reply { ticket, reply, offset: end });
+            self.actions.push(Action::Reply { ticket: call_id, reply, offset: end });
         }
     }
 
-    /// Begins a snapshot of what is committed; not in the middle of a metadata transaction.
+    /// Starts a snapshot of the committed state. Returns `None` while a metadata transaction is open.
     pub(super) fn begin_snapshot(&mut self, now: Timestamp) -> anyhow::Result<Option<Contents>> {
         if self.loader.is_in_transaction() {
             return Ok(None);
@@ -392,7 +392,7 @@ impl Node {
         self.log.begin_snapshot(&self.loader, &voters, now).map(Some)
     }
 
-    /// The folder of the log and its snapshots.
+    /// Returns the directory of the log and its snapshots.
     pub(super) fn folder(&self) -> PathBuf {
         self.dir.metadata.clone()
     }

@@ -1,8 +1,8 @@
-//! The way to other replicas of the quorum: one connection to each address for Fetch, one for everything else, so that
-//! a vote never waits behind a Fetch that waits for records.
+//! Connections to the other replicas of the quorum. Each address has one connection for Fetch and one for all other requests, so
+//! that a vote never waits behind a long-polling Fetch.
 //!
-//! Names are resolved anew with every dial. What cannot be delivered comes back at once, and is told apart: a connection
-//! that was refused or broke says something about the process at its other end, one that nobody answers does not.
+//! Host names are resolved on every connection attempt. Delivery failures are returned immediately, with their kind: a refused or
+//! broken connection indicates that the remote process is down, while a timeout does not.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,14 +18,14 @@ use super::wire;
 use crate::config::Config;
 use crate::config::dialer;
 
-/// The feature whose levels a new voter is asked for.
+/// The feature whose supported levels are requested from a new voter.
 const KRAFT_VERSION: &str = "kraft.version";
-/// Requests of one replica to another on one connection.
+/// Maximum number of in-flight requests on one connection.
 const IN_FLIGHT_MAX: usize = 8;
-/// Replicas whose last failure is remembered, so that the log has it once.
+/// Maximum number of replicas whose last failure is stored to avoid logging it repeatedly.
 const FAILURES_MAX: usize = 64;
 
-/// Requests of Fetch and FetchSnapshot go one way, others the other.
+/// Selects the connection: `Fetch` for Fetch and FetchSnapshot, `Control` for all other requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Lane {
     Fetch,
@@ -43,7 +43,7 @@ struct Inner {
     fetch_bytes_max: i32,
     snapshot_bytes_max: i32,
     connections: Mutex<HashMap<(Address, Lane), Connection>>,
-    /// Why replicas do not answer, until they do.
+    /// The last error of each unreachable replica. Removed when the replica responds.
     failures: Mutex<HashMap<Address, String>>,
 }
 
@@ -75,25 +75,25 @@ impl Peers {
         }))
     }
 
-    /// Asks the replica at `to`.
+    /// Sends a request to the replica at `to` and returns its response.
     pub(super) async fn ask(&self, to: &Address, request: PeerRequest) -> Result<PeerAnswer, Lost> {
         let is_fetch = matches!(request, PeerRequest::Fetch(_) | PeerRequest::FetchSnapshot { .. });
         let lane = if is_fetch { Lane::Fetch } else { Lane::Control };
-        let began = Instant::now();
-        let answer = self.send(to, lane, request).await;
-        self.note(to, answer.as_ref().err());
-        answer.map_err(|error| {
+        let started_at = Instant::now();
+        let response = self.send(to, lane, request).await;
+        self.note(to, response.as_ref().err());
+        response.map_err(|error| {
             match error {
                 ClientError::Version { .. } => Lost::Unsupported,
                 ClientError::Timeout { .. } => Lost::TimedOut,
-                // A dial that nobody answered.
-                _ if began.elapsed() >= self.0.dialer.options().connect_timeout => Lost::TimedOut,
+                // The connection attempt timed out.
+                _ if started_at.elapsed() >= self.0.dialer.options().connect_timeout => Lost::TimedOut,
                 _ => Lost::Closed,
             }
         })
     }
 
-    /// The log has each failure of a replica once, until the reason is another or the replica has answered.
+    /// Logs a replica's failure once. It is logged again only if the cause changes or the replica has responded since.
     fn note(&self, to: &Address, error: Option<&ClientError>) {
         let mut failures = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(error) = error else {
@@ -105,7 +105,7 @@ impl Peers {
         }
         let reason = error.to_string();
         if failures.get(to) != Some(&reason) {
-            tracing::warn!(host = %to.host, port = to.port, %error, "a replica of the quorum does not answer");
+            tracing::warn!(host = %to.host, port = to.port, %error, "no response from quorum replica");
             failures.insert(to.clone(), reason);
         }
     }
@@ -128,54 +128,54 @@ impl Peers {
         let (cluster, listener) = (&self.0.cluster_id, &self.0.listener);
         Ok(match request {
             PeerRequest::Vote(request) => {
-                let asked = wire::vote_request(&request, cluster);
-                // Whoever does not know pre-votes must not take one for a vote.
+                let wire_request = wire::vote_request(&request, cluster);
+                // A replica that does not support pre-votes must not mistake a pre-vote for a vote.
                 let known = connection.versions().highest(52, 2..=2);
                 if request.pre_vote && known.is_none() {
                     let address = connection.address().to_owned();
                     return Err(ClientError::Version { address, api: "VoteRequest" });
                 }
-                wire::from_vote_response(connection.send(&asked).await?, listener)
+                wire::from_vote_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::BeginEpoch { leader, epoch, voter, endpoints } => {
-                let asked = wire::begin_request((leader, epoch), voter, &endpoints, cluster);
-                wire::from_begin_response(connection.send(&asked).await?, listener)
+                let wire_request = wire::begin_request((leader, epoch), voter, &endpoints, cluster);
+                wire::from_begin_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::EndEpoch { leader, epoch, successors, endpoints } => {
-                let asked = wire::end_request((leader, epoch), &successors, &endpoints, cluster);
-                wire::from_end_response(connection.send(&asked).await?, listener)
+                let wire_request = wire::end_request((leader, epoch), &successors, &endpoints, cluster);
+                wire::from_end_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::Fetch(request) => {
-                let asked = wire::fetch_request(&request, cluster, self.0.fetch_bytes_max);
-                wire::from_fetch_response(connection.send(&asked).await?, listener)
+                let wire_request = wire::fetch_request(&request, cluster, self.0.fetch_bytes_max);
+                wire::from_fetch_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::FetchSnapshot { replica, epoch, id, position } => {
                 let bounds = (cluster, self.0.snapshot_bytes_max);
-                let asked = wire::snapshot_request((replica, epoch), id, position, bounds);
-                wire::from_snapshot_response(connection.send(&asked).await?, listener)
+                let wire_request = wire::snapshot_request((replica, epoch), id, position, bounds);
+                wire::from_snapshot_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::ApiVersions => {
-                // Brokers refuse the request of a client that does not name itself.
-                let asked = ApiVersionsRequest {
+                // Brokers reject this request if it has no client software name.
+                let wire_request = ApiVersionsRequest {
                     client_software_name: ByteString::from_static("milena"),
                     client_software_version: ByteString::from_static(env!("CARGO_PKG_VERSION")),
                 };
-                let answer = connection.send(&asked).await?;
-                let levels = answer.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
+                let response = connection.send(&wire_request).await?;
+                let levels = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
                 PeerAnswer::KraftVersions(levels.map(|levels| levels.min_version..=levels.max_version))
             }
             PeerRequest::AddVoter { voter, ack_when_committed, timeout_ms } => {
-                let asked = wire::add_request(&voter, ack_when_committed, timeout_ms, cluster);
-                let answer = connection.send(&asked).await?;
-                membership(answer.error_code, answer.error_message)
+                let wire_request = wire::add_request(&voter, ack_when_committed, timeout_ms, cluster);
+                let response = connection.send(&wire_request).await?;
+                membership(response.error_code, response.error_message)
             }
             PeerRequest::RemoveVoter(key) => {
-                let answer = connection.send(&wire::remove_request(key, cluster)).await?;
-                membership(answer.error_code, answer.error_message)
+                let response = connection.send(&wire::remove_request(key, cluster)).await?;
+                membership(response.error_code, response.error_message)
             }
             PeerRequest::UpdateVoter { voter, epoch } => {
-                let asked = wire::update_request(&voter, epoch, cluster);
-                wire::from_update_response(connection.send(&asked).await?, listener)
+                let wire_request = wire::update_request(&voter, epoch, cluster);
+                wire::from_update_response(connection.send(&wire_request).await?, listener)
             }
         })
     }

@@ -1,4 +1,4 @@
-//! What this process tells the cluster about itself, and what it must find there to be allowed to take part.
+//! The controller's registration and settings, and the check that this version supports the cluster's features.
 
 use anyhow::ensure;
 use milena_core::controller::Settings;
@@ -13,7 +13,7 @@ use milena_protocol::messages::metadata_records::register_controller_record::{
 use super::format::random_id;
 use crate::config::Config;
 
-/// The registration of this process as a controller.
+/// Builds the controller registration record of this node.
 pub(super) fn controller(config: &Config) -> RegisterControllerRecord {
     let endpoints = config.listeners.iter().filter(|listener| listener.is_controller);
     let endpoints = endpoints.map(|listener| ControllerEndpoint {
@@ -36,7 +36,7 @@ pub(super) fn controller(config: &Config) -> RegisterControllerRecord {
     }
 }
 
-/// What the controller is configured with.
+/// Builds the controller's settings.
 pub(super) fn settings(config: &Config, cluster_id: &str, voters: &VoterSet) -> Settings {
     Settings {
         node_id: config.node_id,
@@ -50,7 +50,7 @@ pub(super) fn settings(config: &Config, cluster_id: &str, voters: &VoterSet) -> 
     }
 }
 
-/// Refuses a cluster whose metadata promises what this version neither does nor can leave to others.
+/// Fails if the cluster has finalized a feature level that this version can neither implement nor safely ignore.
 pub(super) fn check(image: &MetadataImage) -> anyhow::Result<()> {
     for (name, level) in image.features() {
         ensure!(
@@ -63,9 +63,9 @@ pub(super) fn check(image: &MetadataImage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Says which of the cluster's features are kept but not served.
+/// Logs a warning for each finalized feature that is kept in the metadata but not implemented.
 pub(super) fn warn_of_unserved(image: &MetadataImage) {
     for (feature, level) in image.features().iter().filter(|(name, level)| !is_supported(name, **level)) {
-        tracing::warn!(%feature, level, "finalized feature is kept, but not served yet; clients are not told of it");
+        tracing::warn!(%feature, level, "finalized feature is kept but not implemented; it is not advertised to clients");
     }
 }

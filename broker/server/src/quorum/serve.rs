@@ -1,4 +1,4 @@
-//! What a leader reads for others: batches of the log, pieces of snapshots.
+//! Reads the log batches and snapshot chunks that the leader sends to other replicas.
 
 use bytes::Bytes;
 use milena_core::config::broker::quorum;
@@ -10,47 +10,47 @@ use milena_storage::disk::Open;
 use super::log::MetadataLog;
 use crate::config::Config;
 
-/// Puts into an answer what it says should be read.
+/// Reads the records or the snapshot chunk that a response refers to, and adds them to the response.
 pub(super) fn fill(
-    answer: PeerAnswer,
+    response: PeerAnswer,
     log: &MetadataLog,
     disk: &dyn Disk,
     config: &Config,
 ) -> anyhow::Result<PeerAnswer> {
     let bytes_max = |key| usize::try_from(config.properties.int(key)).unwrap_or(1);
-    Ok(match answer {
-        PeerAnswer::Fetch { answer, high_watermark, content: FetchContent::ReadFrom(from) } => {
+    Ok(match response {
+        PeerAnswer::Fetch { answer: response, high_watermark, content: FetchContent::ReadFrom(from) } => {
             let bytes = log.read_flushed(from, bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES))?;
-            PeerAnswer::Fetch { answer, high_watermark, content: FetchContent::Records(bytes) }
+            PeerAnswer::Fetch { answer: response, high_watermark, content: FetchContent::Records(bytes) }
         }
-        PeerAnswer::Snapshot(answer, Some(chunk)) => {
+        PeerAnswer::Snapshot(response, Some(chunk)) => {
             let bytes_max = bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
             match piece(disk, log, &chunk, bytes_max) {
-                Ok(chunk) => PeerAnswer::Snapshot(answer, Some(chunk)),
-                Err(error) => PeerAnswer::Snapshot(Answer { error, ..answer }, None),
+                Ok(chunk) => PeerAnswer::Snapshot(response, Some(chunk)),
+                Err(error) => PeerAnswer::Snapshot(Answer { error, ..response }, None),
             }
         }
-        answer => answer,
+        response => response,
     })
 }
 
-/// A piece of a snapshot. The one that only names the first voters is nobody's to fetch.
+/// Reads a chunk of a snapshot. The initial snapshot, which contains only the first voters, cannot be fetched.
 fn piece(
     disk: &dyn Disk,
     log: &MetadataLog,
-    asked: &SnapshotChunk,
+    requested: &SnapshotChunk,
     bytes_max: usize,
 ) -> Result<SnapshotChunk, ErrorCode> {
-    let is_first = asked.id == LogEnd::default() || asked.id.offset == Offset(0);
-    let file = disk.open(&log.snapshots.path(asked.id), Open::Existing);
+    let is_first = requested.id == LogEnd::default() || requested.id.offset == Offset(0);
+    let file = disk.open(&log.snapshots.path(requested.id), Open::Existing);
     let file = file.ok().filter(|_| !is_first).ok_or(ErrorCode::SnapshotNotFound)?;
     let size = file.len().map_err(|_| ErrorCode::SnapshotNotFound)?;
-    if asked.position >= size {
+    if requested.position >= size {
         return Err(ErrorCode::PositionOutOfRange);
     }
-    let rest = usize::try_from(size - asked.position).unwrap_or(usize::MAX);
+    let rest = usize::try_from(size - requested.position).unwrap_or(usize::MAX);
     let mut bytes = vec![0; rest.min(bytes_max)];
-    let read = file.read_at(&mut bytes, asked.position).map_err(|_| ErrorCode::SnapshotNotFound)?;
+    let read = file.read_at(&mut bytes, requested.position).map_err(|_| ErrorCode::SnapshotNotFound)?;
     bytes.truncate(read);
-    Ok(SnapshotChunk { size, bytes: Bytes::from(bytes), ..asked.clone() })
+    Ok(SnapshotChunk { size, bytes: Bytes::from(bytes), ..requested.clone() })
 }

@@ -1,15 +1,15 @@
-//! Snapshot files: `<offset>-<epoch>.checkpoint`, the metadata below an offset of the log, and `bootstrap.checkpoint`,
-//! the feature levels of a new cluster.
+//! Snapshot files. `<offset>-<epoch>.checkpoint` holds the metadata below a log offset. `bootstrap.checkpoint` holds the feature
+//! levels of a new cluster.
 //!
-//! A snapshot is batches (KIP-630):
+//! A snapshot is a sequence of batches (KIP-630):
 //!
 //! | batch | records |
 //! |---|---|
 //! | control | SnapshotHeader; with dynamic voters KRaftVersion and KRaftVoters |
 //! | data, any number | metadata records of the image |
-//! | control | SnapshotFooter: without it the file is not whole |
+//! | control | SnapshotFooter; a file without it is incomplete |
 //!
-//! Offsets inside count from 0 and mean nothing. The epoch of every batch is the one in the name.
+//! Offsets within a snapshot start at 0 and are unrelated to log offsets. Every batch has the epoch from the file name.
 
 use std::io;
 use std::path::Path;
@@ -31,69 +31,68 @@ use milena_storage::disk::Open;
 
 use super::voters;
 
-/// Ending of every snapshot.
+/// File name suffix of a snapshot.
 const SUFFIX: &str = ".checkpoint";
-/// Ending of a snapshot that is being written, and of one that Apache Kafka is about to remove.
+/// Suffixes of a snapshot that is being written, and of a snapshot that Apache Kafka is about to delete.
 const LEFTOVERS: [&str; 2] = [".checkpoint.part", ".checkpoint.deleted"];
-/// Records and bytes from which on the next record of a snapshot goes into a new batch.
+/// A snapshot batch is closed when it reaches this number of records or `BATCH_BYTES_MAX` bytes.
 const RECORDS_PER_BATCH_MAX: i32 = 1024;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// What a snapshot says.
+/// A snapshot read from disk.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     pub(super) records: Vec<MetadataRecord>,
-    /// The voters recorded in it.
+    /// The voter set stored in the snapshot.
     pub(super) voters: Option<VotersRecord>,
-    /// Timestamp of the last batch of the log that it covers.
+    /// Timestamp of the last log batch that the snapshot covers.
     pub(super) last_contained: Timestamp,
 }
 
-/// What a snapshot is made of.
+/// The data for writing a snapshot.
 #[derive(Debug)]
 pub(super) struct Contents {
-    /// The end of the log that it covers.
+    /// The log end offset and epoch that the snapshot covers.
     pub(super) id: LogEnd,
     pub(super) image: MetadataImage,
     pub(super) voters: Option<VotersRecord>,
     pub(super) last_contained: Timestamp,
 }
 
-/// The name of the snapshot of everything below `id`.
+/// Returns the file name of the snapshot `id`.
 pub(super) fn file_name(id: LogEnd) -> String {
     format!("{:020}-{:010}{SUFFIX}", id.offset.0, id.epoch.0)
 }
 
-/// What a snapshot of this name covers; `None` for other files.
+/// Parses the snapshot id from a file name. Returns `None` if the file is not a snapshot.
 pub(super) fn id_of(name: &str) -> Option<LogEnd> {
     let (offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
     let id = LogEnd { offset: Offset(offset.parse().ok()?), epoch: LeaderEpoch(epoch.parse().ok()?) };
     (file_name(id) == name).then_some(id)
 }
 
-/// The newest snapshot in `folder`: what it covers, and its file.
-pub(super) fn newest_in(folder: &Path) -> Option<(LogEnd, std::fs::Metadata)> {
-    let files = std::fs::read_dir(folder).ok()?.flatten();
-    let named = files.filter_map(|file| Some((id_of(file.file_name().to_str()?)?, file)));
-    let (id, file) = named.max_by_key(|(id, _)| (id.offset, id.epoch))?;
+/// Returns the id and the file metadata of the latest snapshot in `dir`.
+pub(super) fn newest_in(dir: &Path) -> Option<(LogEnd, std::fs::Metadata)> {
+    let files = std::fs::read_dir(dir).ok()?.flatten();
+    let snapshots = files.filter_map(|file| Some((id_of(file.file_name().to_str()?)?, file)));
+    let (id, file) = snapshots.max_by_key(|(id, _)| (id.offset, id.epoch))?;
     Some((id, file.metadata().ok()?))
 }
 
-/// Whether a file is what is left of a snapshot that was not finished, or not removed.
+/// Returns true if the file is an unfinished snapshot or a snapshot whose deletion did not complete.
 pub(super) fn is_leftover(name: &str) -> bool {
     LEFTOVERS.iter().any(|leftover| name.ends_with(leftover))
 }
 
-/// Writes a snapshot into `folder` and yields its size in bytes. When this returns it is whole, under its name, on the
-/// disk.
-pub(super) fn write(disk: &dyn Disk, folder: &Path, contents: Contents, now: Timestamp) -> io::Result<u64> {
-    let path = folder.join(file_name(contents.id));
+/// Writes a snapshot into `dir` and returns its size in bytes. On return, the file has its final name and is synced to disk.
+pub(super) fn write(disk: &dyn Disk, dir: &Path, contents: Contents, now: Timestamp) -> io::Result<u64> {
+    let path = dir.join(file_name(contents.id));
     let partial = path.with_added_extension("part");
-    // A partial file takes space. The next start repeats a failed removal.
+    // Remove the partial file to free its space. If that fails, the next startup removes it.
     let size_bytes =
         write_file(disk, &partial, contents, now).inspect_err(|_| _ = disk.remove_file(&partial))?;
     disk.rename(&partial, &path)?;
-    disk.sync_dir(folder)?;
+    disk.sync_dir(dir)?;
     Ok(size_bytes)
 }
 
@@ -114,13 +113,13 @@ fn write_file(disk: &dyn Disk, path: &Path, contents: Contents, now: Timestamp) 
     Ok(position)
 }
 
-/// The bytes of `bootstrap.checkpoint`: the feature levels a new cluster starts with.
+/// Encodes `bootstrap.checkpoint`, which holds the initial feature levels of a new cluster.
 pub(super) fn bootstrap(records: &[MetadataRecord], now: Timestamp) -> Bytes {
     let data = data_batches(records.to_vec(), now);
     concatenated([header(Timestamp(0), now)].into_iter().chain(data).chain([footer(now)]))
 }
 
-/// The bytes of the `0-0` checkpoint: who votes.
+/// Encodes the `0-0` checkpoint, which holds the initial voter set.
 pub(super) fn voters(voters: &VotersRecord, now: Timestamp) -> Bytes {
     let mut contents = header(now, now);
     push_voters(&mut contents, voters, now);
@@ -140,7 +139,7 @@ pub(super) fn push_record(builder: &mut BatchBuilder, record: &MetadataRecord, n
     builder.push(NewRecord { timestamp: now, value: Some(&value), ..NewRecord::default() });
 }
 
-/// Reads a snapshot; `None` where there is no file. Damage is an error that names its position.
+/// Reads a snapshot. Returns `None` if the file does not exist. For a corrupt file, the error includes the byte position.
 pub(super) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Snapshot>> {
     let contents = match disk.read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -154,7 +153,7 @@ pub(super) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Snapsh
 
 fn parse(contents: Bytes, position: &mut usize) -> anyhow::Result<Snapshot> {
     let mut snapshot = Snapshot::default();
-    let mut is_whole = false;
+    let mut is_complete = false;
     for batch in batches(contents) {
         let batch = batch?;
         snapshot.records.extend(metadata_records(&batch)?);
@@ -167,16 +166,17 @@ fn parse(contents: Bytes, position: &mut usize) -> anyhow::Result<Snapshot> {
                 ControlRecordType::KRaftVoters => {
                     snapshot.voters = Some(VotersRecord::from_bytes(value, 0)?);
                 }
-                ControlRecordType::SnapshotFooter => is_whole = true,
+                ControlRecordType::SnapshotFooter => is_complete = true,
                 _ => {}
             }
         }
         *position += batch.size_bytes();
     }
-    if is_whole { Ok(snapshot) } else { Err(anyhow!("the snapshot has no footer")) }
+    if is_complete { Ok(snapshot) } else { Err(anyhow!("the snapshot has no footer")) }
 }
 
-/// Timestamp of the last batch of the log that a snapshot covers, by the snapshot's first bytes; 0 where they do not say.
+/// Reads the timestamp of the last covered log batch from the first bytes of a snapshot. Returns 0 if they contain no valid
+/// header.
 pub(super) fn last_contained(first: Bytes) -> Timestamp {
     let batch = batches(first).next().and_then(Result::ok);
     let records = batch.and_then(|batch| control_records(&batch).ok()).unwrap_or_default();
@@ -185,7 +185,7 @@ pub(super) fn last_contained(first: Bytes) -> Timestamp {
     header.map_or(Timestamp(0), |header| Timestamp(header.last_contained_log_timestamp))
 }
 
-/// The metadata records of a batch; none of a control batch.
+/// Decodes the metadata records of a batch. Returns an empty list for a control batch.
 pub(super) fn metadata_records(batch: &RecordBatch) -> anyhow::Result<Vec<MetadataRecord>> {
     batch.check_crc()?;
     if batch.header().attributes.is_control() {
@@ -200,7 +200,8 @@ pub(super) fn metadata_records(batch: &RecordBatch) -> anyhow::Result<Vec<Metada
     batch.records()?.map(decode).collect()
 }
 
-/// Offset, type and value of each record of a control batch; none of a data batch. Types that are not known are left out.
+/// Returns the offset, type and value of each record of a control batch, skipping unknown types. Returns an empty list for a data
+/// batch.
 pub(super) fn control_records(
     batch: &RecordBatch,
 ) -> anyhow::Result<Vec<(Offset, ControlRecordType, Bytes)>> {
@@ -231,7 +232,7 @@ fn data_batches(records: Vec<MetadataRecord>, now: Timestamp) -> impl Iterator<I
     })
 }
 
-/// The batches one after the other, their offsets counted from 0.
+/// Builds the batches with consecutive offsets, starting at 0.
 fn numbered(
     epoch: LeaderEpoch,
     builders: impl Iterator<Item = BatchBuilder>,

@@ -1,11 +1,11 @@
-//! The snapshots of the metadata log: which there are, when the next one is due, which of them may go.
+//! Tracks the snapshots of the metadata log, schedules the next one and applies retention.
 //!
-//! - A snapshot is due after `metadata.log.max.record.bytes.between.snapshots` of new records, or
-//!   `metadata.log.max.snapshot.interval.ms` after the one before if there are any.
-//! - While log and snapshots together are larger than `metadata.max.retention.bytes`, or the oldest snapshot is older
-//!   than `metadata.max.retention.ms`, it goes, and the log is cut before the next one. The latest always stays.
-//! - The log goes first and then the files that cover it: whatever a crash leaves, the latest snapshot and what follows
-//!   it is there. Snapshots that end below the start of the log are leftovers of such a crash.
+//! - A snapshot is due after `metadata.log.max.record.bytes.between.snapshots` bytes of new records. If there are any new
+//!   records, it is also due `metadata.log.max.snapshot.interval.ms` after the previous snapshot.
+//! - The oldest snapshot is deleted while log and snapshots together exceed `metadata.max.retention.bytes`, or while it is older
+//!   than `metadata.max.retention.ms`. The log start then advances to the next snapshot. The latest snapshot is never deleted.
+//! - Log segments are deleted before the snapshot files, so the latest snapshot and the log after it survive any crash. Snapshots
+//!   that end below the log start offset are leftovers of such a crash.
 //!
 //! Source: KIP-630; `KafkaRaftLog` and `SnapshotGenerator` of Apache Kafka.
 
@@ -23,14 +23,14 @@ use milena_storage::{Disk, Log};
 
 use super::snapshot::{self, Snapshot};
 
-/// Bytes that hold the first batch of a snapshot.
+/// Number of bytes to read to get the first batch of a snapshot.
 const FIRST_BATCH_BYTES: usize = 4096;
 
-/// When a snapshot is due, and how much is kept.
+/// Snapshot frequency and retention settings.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     bytes_between: u64,
-    /// `None` for never.
+    /// `None` disables time-based snapshots.
     interval_ms: Option<i64>,
     retention_bytes: Option<u64>,
     retention_ms: Option<i64>,
@@ -54,7 +54,7 @@ impl Limits {
 #[derive(Debug, Clone, Copy)]
 struct File {
     size_bytes: u64,
-    /// Of the last batch it covers.
+    /// Timestamp of the last log batch that the snapshot covers.
     last_contained: Timestamp,
 }
 
@@ -66,67 +66,67 @@ pub(super) struct Written {
     pub(super) last_contained: Timestamp,
 }
 
-/// The snapshots in the folder of the metadata log.
+/// The snapshots in the directory of the metadata log.
 #[derive(Debug)]
 pub(super) struct Snapshots {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     limits: Limits,
-    /// By offset and epoch.
+    /// Keyed by offset and epoch.
     files: BTreeMap<(Offset, LeaderEpoch), File>,
     /// Bytes of the log that no snapshot covers.
     uncovered_bytes: u64,
-    /// When the last snapshot was begun, or the process.
+    /// Start time of the last snapshot, or of the process if it has not started a snapshot yet.
     last_begun: Timestamp,
 }
 
 impl Snapshots {
-    /// Finds the snapshots in `folder`, which may not be there yet. What a crash left of others is removed.
+    /// Lists the snapshots in `dir`, creating the directory if needed. Removes partial files left by a crash.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
-        folder: &Path,
+        dir: &Path,
         limits: Limits,
         now: Timestamp,
     ) -> anyhow::Result<Self> {
-        disk.create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
+        disk.create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
         let mut files = BTreeMap::new();
-        for entry in disk.list(folder).with_context(|| format!("list {}", folder.display()))? {
-            let path = folder.join(&entry.name);
+        for entry in disk.list(dir).with_context(|| format!("list {}", dir.display()))? {
+            let path = dir.join(&entry.name);
             if snapshot::is_leftover(&entry.name) {
                 disk.remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
             } else if let Some(id) = snapshot::id_of(&entry.name) {
                 files.insert((id.offset, id.epoch), measure(&*disk, &path)?);
             }
         }
-        let folder = folder.to_owned();
-        Ok(Self { disk, folder, limits, files, uncovered_bytes: 0, last_begun: now })
+        let dir = dir.to_owned();
+        Ok(Self { disk, folder: dir, limits, files, uncovered_bytes: 0, last_begun: now })
     }
 
-    /// What the latest snapshot covers.
+    /// Returns the id of the latest snapshot.
     pub(super) fn latest(&self) -> Option<LogEnd> {
         self.files.keys().next_back().map(|(offset, epoch)| LogEnd { offset: *offset, epoch: *epoch })
     }
 
-    /// What the oldest snapshot covers.
+    /// Returns the id of the oldest snapshot.
     pub(super) fn earliest(&self) -> Option<LogEnd> {
         self.files.keys().next().map(|(offset, epoch)| LogEnd { offset: *offset, epoch: *epoch })
     }
 
-    /// Reads the latest snapshot; an empty one where there is none.
+    /// Reads the latest snapshot. Returns an empty snapshot if none exists.
     pub(super) fn read_latest(&self) -> anyhow::Result<Snapshot> {
         let Some(id) = self.latest() else { return Ok(Snapshot::default()) };
         let path = self.path(id);
         snapshot::read(&*self.disk, &path)?.with_context(|| format!("snapshot {} is missing", path.display()))
     }
 
-    /// Brings log and snapshots in line after a crash, or after Apache Kafka fetched a snapshot: a log that ends before
-    /// the latest snapshot begins anew after it, snapshots of what the log no longer holds go.
+    /// Makes the log and the snapshots consistent after a crash, or after Apache Kafka fetched a snapshot. A log that ends before
+    /// the latest snapshot is reset to start at that snapshot. Snapshots below the log start offset are deleted.
     pub(super) fn reconcile(&mut self, log: &Log) -> anyhow::Result<()> {
         let latest = self.latest().map_or(Offset(0), |id| id.offset);
         let start = log.start_offset();
         ensure!(
             start <= latest,
-            "{} starts at offset {start}, and no snapshot covers what lies before",
+            "{} starts at offset {start}, but no snapshot covers the earlier records",
             self.folder.display()
         );
         if latest > log.end_offset() {
@@ -135,12 +135,12 @@ impl Snapshots {
         self.forget_before(log.start_offset())
     }
 
-    /// Notes so many bytes of the log that no snapshot covers.
+    /// Adds `bytes` to the size of the log that no snapshot covers.
     pub(super) fn uncovered(&mut self, bytes: usize) {
         self.uncovered_bytes += bytes as u64;
     }
 
-    /// When the next snapshot is due; `None` while nothing is new.
+    /// Returns when the next snapshot is due, or `None` if there are no new records.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         if self.uncovered_bytes >= self.limits.bytes_between {
             return Some(self.last_begun);
@@ -149,18 +149,18 @@ impl Snapshots {
         Some(Timestamp(self.last_begun.0.saturating_add(interval)))
     }
 
-    /// Notes that a snapshot of all there is was begun.
+    /// Records that a snapshot of the whole log was started.
     pub(super) fn begun(&mut self, now: Timestamp) {
         self.uncovered_bytes = 0;
         self.last_begun = now;
     }
 
-    /// Notes that a snapshot is on the disk.
+    /// Records that a snapshot was written to disk.
     pub(super) fn written(&mut self, Written { id, size_bytes, last_contained }: Written) {
         self.files.insert((id.offset, id.epoch), File { size_bytes, last_contained });
     }
 
-    /// Removes the oldest snapshots that the limits do not keep, and cuts the log before the oldest that stays.
+    /// Deletes the snapshots that exceed the retention limits and advances the log start to the oldest remaining snapshot.
     pub(super) fn clean(&mut self, log: &Log, now: Timestamp) -> anyhow::Result<()> {
         while let Some((oldest, next)) = self.oldest_two() {
             let size: u64 = self.files.values().map(|file| file.size_bytes).sum();
@@ -184,8 +184,8 @@ impl Snapshots {
     }
 
     fn forget_before(&mut self, offset: Offset) -> anyhow::Result<()> {
-        let kept = self.files.split_off(&(offset, LeaderEpoch(i32::MIN)));
-        for (offset, epoch) in std::mem::replace(&mut self.files, kept).into_keys() {
+        let retained = self.files.split_off(&(offset, LeaderEpoch(i32::MIN)));
+        for (offset, epoch) in std::mem::replace(&mut self.files, retained).into_keys() {
             let path = self.path(LogEnd { offset, epoch });
             self.disk.remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
             tracing::info!(snapshot = %path.display(), "removed an old snapshot");

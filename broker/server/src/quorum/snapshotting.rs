@@ -1,5 +1,5 @@
-//! Writes one snapshot at a time beside the quorum's own work, which goes on meanwhile. A snapshot that cannot be written
-//! is logged and left: the log still has everything, and the next one is due as if it had been written.
+//! Writes one snapshot at a time in the background, without blocking the quorum. A failed write is logged and not retried: the
+//! log still has all records, and the next snapshot is scheduled as usual.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::snapshots::Written;
 use super::worker::now;
 use crate::runtime::task;
 
-/// The snapshot that is being written, if one is.
+/// The snapshot write in progress, if any.
 #[derive(Debug, Default)]
 pub(super) struct Snapshotting(Option<JoinHandle<Option<Written>>>);
 
@@ -21,12 +21,12 @@ impl Snapshotting {
         self.0.is_some()
     }
 
-    /// Begins to write a snapshot on a thread of its own.
-    pub(super) fn begin(&mut self, disk: Arc<dyn Disk>, folder: PathBuf, contents: Contents) {
+    /// Starts writing a snapshot on a blocking thread.
+    pub(super) fn begin(&mut self, disk: Arc<dyn Disk>, dir: PathBuf, contents: Contents) {
         self.0 = Some(task::spawn_blocking(move || {
             let (id, last_contained) = (contents.id, contents.last_contained);
             let name = snapshot::file_name(id);
-            match snapshot::write(&*disk, &folder, contents, now()) {
+            match snapshot::write(&*disk, &dir, contents, now()) {
                 Ok(size_bytes) => {
                     tracing::info!(name, size_bytes, "wrote a metadata snapshot");
                     Some(Written { id, size_bytes, last_contained })
@@ -39,8 +39,7 @@ impl Snapshotting {
         }));
     }
 
-    /// Resolves when the snapshot that is being written is on the disk; with `None` at once where there is none, or when
-    /// it could not be written.
+    /// Waits until the current snapshot is on disk. Returns `None` if no write is in progress or the write failed.
     pub(super) async fn end(&mut self) -> Option<Written> {
         let written = self.0.as_mut()?.await.ok().flatten();
         self.0 = None;

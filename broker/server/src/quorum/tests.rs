@@ -1,4 +1,4 @@
-//! The quorum on a disk in memory: what is answered survives, whatever the crash.
+//! Tests of the quorum on an in-memory disk: acknowledged changes survive any crash.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ async fn start(config: &Arc<Config>, disk: &Arc<MemDisk>) -> QuorumHandle {
     quorum
 }
 
-/// Registers the broker of this node and has it unfenced; `None` where the quorum has ended.
+/// Registers this node's broker and gets it unfenced. Returns `None` if the quorum has stopped.
 async fn enlist(config: &Config, quorum: &QuorumHandle) -> Option<()> {
     let request = crate::membership::lifecycle::registration(
         config,
@@ -50,11 +50,11 @@ async fn enlist(config: &Config, quorum: &QuorumHandle) -> Option<()> {
         current_metadata_offset: broker_epoch,
         ..BrokerHeartbeatRequest::default()
     };
-    let answer = quorum.submit(heartbeat).await.flatten().ok()?;
-    (!answer.is_fenced).then_some(())
+    let response = quorum.submit(heartbeat).await.flatten().ok()?;
+    (!response.is_fenced).then_some(())
 }
 
-/// The id of the only directory of partitions.
+/// Returns the id of the only partition log directory.
 fn data_id(quorum: &QuorumHandle) -> milena_protocol::Uuid {
     quorum.identity().directories[0].id.unwrap()
 }
@@ -117,7 +117,7 @@ async fn what_was_answered_survives_a_crash_of_the_machine() {
         let disk = Arc::new(MemDisk::new());
         let quorum = start(&config, &disk).await;
         assert!(create(&quorum, "a").await && create(&quorum, "b").await);
-        assert!(!create(&quorum, "a").await, "it exists");
+        assert!(!create(&quorum, "a").await, "the topic already exists");
         let (identity, epoch_before) = (quorum.identity().clone(), epoch(&quorum));
         quorum.stop().await;
         let disk = Arc::new(disk.crash(Survival::None));
@@ -136,9 +136,9 @@ async fn a_reply_waits_until_the_broker_has_acted_on_it() {
     let config = config(&[]);
     let quorum = super::start(config.clone(), disk).await.unwrap();
     let acted = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let seen = acted.clone();
+    let recorder = acted.clone();
     tokio::spawn(quorum.clone().follow(move |delta, _| {
-        seen.lock().unwrap().extend(delta.created_topics.iter().map(|topic| topic.name.to_string()));
+        recorder.lock().unwrap().extend(delta.created_topics.iter().map(|topic| topic.name.to_string()));
     }));
     enlist(&config, &quorum).await.unwrap();
     assert!(create(&quorum, "a").await);
@@ -153,12 +153,12 @@ async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
         super::start(config(overrides), disk).await.unwrap().identity().clone()
     };
     let cluster = "cluster.id=MkU3OEVBNTcwNTJENDM2Qk";
-    let given = [cluster, "initial.controllers=1@localhost:9093"];
-    let (one, again) = (identity(&given).await, identity(&given).await);
+    let initial = [cluster, "initial.controllers=1@localhost:9093"];
+    let (one, again) = (identity(&initial).await, identity(&initial).await);
     assert_eq!((&*one.cluster_id, &one.directories), ("MkU3OEVBNTcwNTJENDM2Qk", &again.directories));
     let other = [cluster, "node.id=2", "initial.controllers=2@localhost:9093"];
     assert_ne!(identity(&other).await.directories, one.directories);
-    assert_ne!(identity(&[cluster]).await.directories, one.directories, "it may have lost the one before");
+    assert_ne!(identity(&[cluster]).await.directories, one.directories, "the node may have lost its directory");
     assert_ne!(identity(&[]).await.directories, identity(&[]).await.directories);
 }
 
@@ -166,11 +166,11 @@ async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
 async fn a_directory_of_another_node_is_refused() {
     let disk = Arc::new(MemDisk::new());
     super::start(config(&[]), disk.clone()).await.unwrap().stop().await;
-    let error = super::start(config(&["node.id=2"]), disk).await.err().expect("refused");
+    let error = super::start(config(&["node.id=2"]), disk).await.err().expect("startup fails");
     assert_eq!(error.to_string(), "log directory /memory/data belongs to node.id=1, this node has node.id=2");
 }
 
-/// What the log makes of an observer that fetches all of it.
+/// Returns the image that an observer builds by fetching the whole log.
 async fn observed(quorum: &QuorumHandle) -> MetadataImage {
     let (mut loader, mut log_end) = (MetadataLoader::default(), LogEnd::default());
     while log_end.offset < quorum.committed().next_offset() {
@@ -181,11 +181,11 @@ async fn observed(quorum: &QuorumHandle) -> MetadataImage {
             high_watermark: Offset::NONE,
             wait_ms_max: 0,
         };
-        let answer = quorum.ask_replica(PeerRequest::Fetch(request)).await;
-        let Some(PeerAnswer::Fetch { content: FetchContent::Records(bytes), .. }) = answer else {
-            panic!("{answer:?}")
+        let response = quorum.ask_replica(PeerRequest::Fetch(request)).await;
+        let Some(PeerAnswer::Fetch { content: FetchContent::Records(bytes), .. }) = response else {
+            panic!("{response:?}")
         };
-        assert!(bytes.len() <= 8 << 20, "no replica takes an answer of {} bytes", bytes.len());
+        assert!(bytes.len() <= 8 << 20, "replicas reject a response of {} bytes", bytes.len());
         for batch in batches(bytes) {
             let batch = batch.unwrap();
             let header = batch.header();
@@ -225,7 +225,7 @@ async fn a_change_of_many_megabytes_reaches_other_replicas() {
     quorum.stop().await;
 }
 
-/// A directory that another formatter prepared with these levels.
+/// Prepares a directory with these feature levels, as another formatting tool would.
 fn formatted(disk: &MemDisk, levels: &[(&str, i16)]) {
     use milena_protocol::Timestamp;
     use milena_protocol::messages::metadata_records::FeatureLevelRecord;
@@ -251,7 +251,7 @@ async fn a_directory_formatted_for_more_than_kafka_knows_is_refused_and_left_alo
     for (name, level) in [("group.version", 2), ("nope.version", 1), ("metadata.version", 29)] {
         formatted(&disk, &[("metadata.version", 30), (name, level)]);
         for _ in 0..2 {
-            let error = super::start(config.clone(), disk.clone()).await.err().expect("refused");
+            let error = super::start(config.clone(), disk.clone()).await.err().expect("startup fails");
             let expected =
                 format!("the cluster has finalized {name}={level}, which this version does not support");
             assert!(format!("{error:#}").ends_with(&expected), "{error:#}");
@@ -269,8 +269,8 @@ async fn levels_that_are_not_built_are_kept() {
     for _ in 0..2 {
         let quorum = start(&config, &disk).await;
         let image = quorum.image();
-        let kept: Vec<_> = image.features().iter().map(|(name, level)| (&**name, *level)).collect();
-        assert_eq!(kept, levels);
+        let retained: Vec<_> = image.features().iter().map(|(name, level)| (&**name, *level)).collect();
+        assert_eq!(retained, levels);
         quorum.stop().await;
     }
 }
@@ -278,9 +278,9 @@ async fn levels_that_are_not_built_are_kept() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metadata_log_may_have_a_directory_of_its_own() {
     let disk = Arc::new(MemDisk::new());
-    let with = |folder: &str| {
+    let with = |dir: &str| {
         let mut config = Arc::unwrap_or_clone(config(&[]));
-        config.metadata_dir = folder.into();
+        config.metadata_dir = dir.into();
         Arc::new(config)
     };
     let config = with("/memory/metadata");
@@ -289,7 +289,7 @@ async fn the_metadata_log_may_have_a_directory_of_its_own() {
     let (identity, image) = (quorum.identity().clone(), quorum.image());
     quorum.stop().await;
     let read =
-        |folder: &str| milena_storage::MetaProperties::read(&*disk, Path::new(folder)).unwrap().unwrap();
+        |dir: &str| milena_storage::MetaProperties::read(&*disk, Path::new(dir)).unwrap().unwrap();
     let (data, metadata) = (read("/memory/data"), read("/memory/metadata"));
     assert_eq!((&data.cluster_id, data.node_id), (&metadata.cluster_id, metadata.node_id));
     assert_ne!(data.directory_id, metadata.directory_id);
@@ -300,7 +300,7 @@ async fn the_metadata_log_may_have_a_directory_of_its_own() {
     assert_eq!((names(&again.image()), data_id(&again)), (vec!["a".to_owned()], data.directory_id));
     again.stop().await;
     let error =
-        super::start(with("/memory/elsewhere"), disk.clone()).await.err().expect("refused").to_string();
+        super::start(with("/memory/elsewhere"), disk.clone()).await.err().expect("startup fails").to_string();
     let expected = "/memory/elsewhere is not: the metadata log of this cluster is missing";
     assert!(error.contains(expected), "{error}");
 }

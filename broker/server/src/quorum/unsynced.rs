@@ -1,7 +1,7 @@
-//! `unsynced`: where the batches begin that are being written together, while they may not all be on the disk.
+//! The `unsynced` file: the start offset of a group of batches that is being written and may not be fully synced.
 //!
-//! It is on the disk before the first of them is, and goes once all of them are. Damage behind that offset is then what a
-//! crash left, whole batches among it or not.
+//! The file is synced before the first batch is written and removed once all batches are synced. Damage after that offset is
+//! therefore treated as a partial write from a crash, even if complete batches follow it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use milena_storage::Disk;
 
 const NAME: &str = "unsynced";
 
-/// The file.
+/// Handle to the `unsynced` file.
 #[derive(Debug)]
 pub(super) struct Unsynced {
     disk: Arc<dyn Disk>,
@@ -21,11 +21,11 @@ pub(super) struct Unsynced {
 }
 
 impl Unsynced {
-    pub(super) fn new(disk: Arc<dyn Disk>, folder: &Path) -> Self {
-        Self { disk, path: folder.join(NAME) }
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        Self { disk, path: dir.join(NAME) }
     }
 
-    /// What the last run left; `None` where it left nothing.
+    /// Returns the offset that the last run left in the file, or `None` if the file does not exist.
     pub(super) fn read(&self) -> anyhow::Result<Option<Offset>> {
         match self.disk.read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -37,12 +37,12 @@ impl Unsynced {
         }
     }
 
-    /// Batches from `offset` on are about to be written. On the disk when this returns.
+    /// Records that batches from `offset` on are about to be written. The file is synced on return.
     pub(super) fn begin(&self, offset: Offset) -> anyhow::Result<()> {
         Ok(self.disk.replace(&self.path, offset.to_string().as_bytes(), true)?)
     }
 
-    /// They are on the disk.
+    /// Removes the file after the batches are synced.
     pub(super) fn end(&self) -> anyhow::Result<()> {
         match self.disk.remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

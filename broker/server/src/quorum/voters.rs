@@ -1,4 +1,4 @@
-//! Voters as the log records them, and as the quorum counts them.
+//! Builds the quorum's voter set from log records or from the configuration.
 
 use bytestring::ByteString;
 use milena_core::raft::{Address, Endpoint, ReplicaKey, Voter, VoterSet};
@@ -11,10 +11,10 @@ use milena_protocol::{NodeId, Uuid};
 use super::format;
 use crate::config::{Config, Listener, Voters};
 
-/// `kraft.version` of voters that the log records.
+/// The `kraft.version` level at which the log stores the voter set.
 pub(super) const KRAFT_VERSION: i16 = 1;
 
-/// The voters that a record names.
+/// Converts a voters record to a voter set.
 pub(super) fn from_record(record: &VotersRecord) -> VoterSet {
     let voter = |voter: &RecordedVoter| Voter {
         key: ReplicaKey { id: NodeId(voter.voter_id), directory_id: voter.voter_directory_id },
@@ -31,7 +31,7 @@ fn recorded_endpoint(at: &RecordedEndpoint) -> Endpoint {
     Endpoint { name: at.name.clone(), address: Address { host: at.host.clone(), port: at.port } }
 }
 
-/// The record that names `voters`.
+/// Converts a voter set to a voters record.
 pub(super) fn to_record(voters: &VoterSet) -> VotersRecord {
     let voter = |voter: &Voter| RecordedVoter {
         voter_id: voter.key.id.0,
@@ -53,21 +53,21 @@ pub(super) fn to_record(voters: &VoterSet) -> VotersRecord {
     VotersRecord { version: 0, voters: voters.voters.iter().map(voter).collect() }
 }
 
-/// The voters that a log begins with: those that its snapshot names, else those of the configuration, else those that the
-/// formatter chose for a directory without a log.
+/// Returns the voter set at the start of the log. It comes from the snapshot if present, otherwise from the static configuration,
+/// otherwise (for an empty log) from the initial controllers.
 pub(super) fn first(config: &Config, recorded: VoterSet, dir: (&str, Uuid), is_empty: bool) -> VoterSet {
     if !recorded.voters.is_empty() {
         return recorded;
     }
     match (config.voters.is_static(), is_empty) {
         (true, _) => configured(config),
-        // A directory that another formatter prepared may say nothing of voters.
+        // A directory that another tool formatted may contain no voter set.
         (false, true) => initial(config, dir.0, dir.1),
         (false, false) => recorded,
     }
 }
 
-/// The voters that the configuration names; nobody where the log does.
+/// Returns the statically configured voters. The set is empty if the quorum is dynamic.
 fn configured(config: &Config) -> VoterSet {
     let Voters::Static(voters) = &config.voters else { return VoterSet::default() };
     let listener = config.controller_listener_name();
@@ -84,15 +84,14 @@ fn configured(config: &Config) -> VoterSet {
     VoterSet { kraft_version: 0, voters }
 }
 
-/// Where the configuration says that a leader may be found.
+/// Returns the configured bootstrap addresses that are used to find the leader.
 pub(super) fn bootstrap(config: &Config) -> Vec<Address> {
     let Voters::Dynamic { bootstrap } = &config.voters else { return Vec::new() };
     bootstrap.iter().map(|(host, port)| Address { host: host.clone(), port: *port }).collect()
 }
 
-/// The voters that a new quorum begins with: those that the configuration calls initial controllers, with the
-/// directory ids that follow from the cluster's; this node alone where nobody else is named; nobody where this node is
-/// to join others.
+/// Returns the voters of a new quorum: the configured initial controllers, with directory ids derived from the cluster id. If no
+/// other node is configured, this node is the only voter. The set is empty if this node joins an existing quorum.
 pub(super) fn initial(config: &Config, cluster_id: &str, directory_id: Uuid) -> VoterSet {
     let Some(own) = config.controller_listener() else { return VoterSet::default() };
     let voter = |id: NodeId, directory_id: Uuid, address: Address| Voter {
@@ -113,7 +112,7 @@ pub(super) fn initial(config: &Config, cluster_id: &str, directory_id: Uuid) -> 
     VoterSet { kraft_version: KRAFT_VERSION, voters }
 }
 
-/// Whether the configuration names no other node that may vote.
+/// Returns true if the configuration lists no other possible voter.
 pub(crate) fn is_alone(config: &Config) -> bool {
     match &config.voters {
         Voters::Static(voters) => voters.iter().all(|(id, ..)| *id == config.node_id),
@@ -127,14 +126,14 @@ pub(crate) fn is_alone(config: &Config) -> bool {
     }
 }
 
-/// Whether `address` is that of this node's controller listener, by one of the names it can have here.
+/// Returns true if `address` refers to this node's controller listener, by loopback, advertised or bind host.
 fn is_own(own: &Listener, address: &Address) -> bool {
     let host = &*address.host;
     let is_here = matches!(host, "localhost" | "127.0.0.1" | "::1");
     address.port == own.advertised_port && (is_here || host == own.advertised_host || host == own.bind_host)
 }
 
-/// Where the controller listeners of this process are reached.
+/// Returns the advertised endpoints of this node's controller listeners.
 pub(super) fn own_endpoints(config: &Config) -> Vec<Endpoint> {
     let endpoint = |listener: &Listener| Endpoint {
         name: listener.name.as_str().into(),

@@ -1,6 +1,6 @@
-//! The requests and answers of the quorum in Kafka's messages, from both sides.
+//! Converts the quorum's requests and responses to and from Kafka's wire messages.
 //!
-//! There is one log, `__cluster_metadata-0`: a request for another, or for more than one, is none.
+//! The only log is `__cluster_metadata-0`. A request for another partition, or for more than one, is invalid.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -27,14 +27,14 @@ pub(super) use membership::{add_request, from_update_response, remove_request, u
 
 /// The topic of the metadata log.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Its id.
+/// The topic id of the metadata log.
 pub(crate) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
-/// Nobody, on the wire.
+/// The wire value for a missing node id.
 const NOBODY: i32 = -1;
 
 macro_rules! endpoints {
     ($from:ident, $into:ident, $type:path) => {
-        /// Listeners as the quorum knows them.
+        /// Converts wire listeners to quorum endpoints.
         pub(crate) fn $from(endpoints: &[$type]) -> Vec<Endpoint> {
             let endpoint = |at: &$type| Endpoint {
                 name: at.name.clone(),
@@ -60,7 +60,7 @@ endpoints!(from_end, to_end, end::LeaderEndpoint);
 endpoints!(from_add, to_add, add::Listener);
 endpoints!(from_update, to_update, update::Listener);
 
-/// A message that names one partition of one topic, the metadata log.
+/// Returns the item if the list has exactly one. Quorum messages contain one topic with one partition.
 fn only<T>(mut items: Vec<T>) -> Option<T> {
     let item = items.pop();
     item.filter(|_| items.is_empty())
@@ -74,18 +74,18 @@ fn named(id: i32, directory_id: Uuid) -> Option<ReplicaKey> {
     (id >= 0).then(|| replica(id, directory_id))
 }
 
-fn leader_id(answer: &Answer) -> i32 {
-    answer.leader.map_or(NOBODY, |leader| leader.0)
+fn leader_id(response: &Answer) -> i32 {
+    response.leader.map_or(NOBODY, |leader| leader.0)
 }
 
-/// The leader's address in answers: by the listener that replicas use.
-fn address(answer: &Answer, listener: &str) -> Option<(i32, Address)> {
-    let leader = answer.leader?;
-    let endpoint = answer.endpoints.iter().find(|endpoint| endpoint.name == listener)?;
+/// Returns the leader's id and its address on the listener that replicas use.
+fn address(response: &Answer, listener: &str) -> Option<(i32, Address)> {
+    let leader = response.leader?;
+    let endpoint = response.endpoints.iter().find(|endpoint| endpoint.name == listener)?;
     Some((leader.0, endpoint.address.clone()))
 }
 
-/// What an answer says of the leader.
+/// Builds the common part of a quorum response: the error code and the leader information.
 fn answer(
     error: i16,
     (leader, epoch): (i32, i32),
@@ -104,7 +104,7 @@ fn answer(
     }
 }
 
-/// A request that fails as a whole says nothing of the leader.
+/// Builds the reply for a top-level error, which has no leader information.
 fn failed(error: i16, listener: &ByteString) -> Answer {
     answer(error, (NOBODY, -1), None, listener)
 }
@@ -158,26 +158,26 @@ pub(crate) fn from_fetch_request(request: fetch::FetchRequest, version: i16) -> 
             offset: Offset(partition.fetch_offset),
             epoch: LeaderEpoch(partition.last_fetched_epoch),
         },
-        // Before version 18 nobody says what it knows, and nobody is hurried.
+        // Before version 18 the fetcher does not send its high watermark, so the leader never responds early to update it.
         high_watermark: if version >= 18 { Offset(partition.high_watermark) } else { Offset(i64::MAX) },
         wait_ms_max: i64::from(request.max_wait_ms),
     })
 }
 
 pub(crate) fn fetch_response(
-    answer: &Answer,
+    response: &Answer,
     high_watermark: Offset,
     content: FetchContent,
     (log_start, listener): (Offset, &str),
 ) -> fetch::FetchResponse {
     let mut partition = fetch::PartitionData {
         partition_index: 0,
-        error_code: answer.error.code(),
+        error_code: response.error.code(),
         high_watermark: high_watermark.0,
         log_start_offset: log_start.0,
         current_leader: fetch::LeaderIdAndEpoch {
-            leader_id: leader_id(answer),
-            leader_epoch: answer.epoch.0,
+            leader_id: leader_id(response),
+            leader_epoch: response.epoch.0,
         },
         records: Some(Records::EMPTY),
         ..fetch::PartitionData::default()
@@ -205,14 +205,14 @@ pub(crate) fn fetch_response(
             topic_id: METADATA_TOPIC_ID,
             partitions: vec![partition],
         }],
-        node_endpoints: address(answer, listener).map(endpoint).into_iter().collect(),
+        node_endpoints: address(response, listener).map(endpoint).into_iter().collect(),
         ..fetch::FetchResponse::default()
     }
 }
 
 pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &ByteString) -> PeerAnswer {
-    let nothing = |answer| PeerAnswer::Fetch {
-        answer,
+    let nothing = |reply| PeerAnswer::Fetch {
+        answer: reply,
         high_watermark: Offset::NONE,
         content: FetchContent::Records(Bytes::new()),
     };
@@ -223,7 +223,7 @@ pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &Byt
     let leader = partition.current_leader;
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == leader.leader_id);
     let endpoint = endpoint.and_then(|at| Some((at.host, u16::try_from(at.port).ok()?)));
-    let answer = answer(partition.error_code, (leader.leader_id, leader.leader_epoch), endpoint, listener);
+    let reply = answer(partition.error_code, (leader.leader_id, leader.leader_epoch), endpoint, listener);
     let (diverging, id) = (partition.diverging_epoch, partition.snapshot_id);
     let content = if diverging.epoch >= 0 {
         let end = LogEnd { offset: Offset(diverging.end_offset), epoch: LeaderEpoch(diverging.epoch) };
@@ -236,7 +236,7 @@ pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &Byt
             _ => FetchContent::Records(Bytes::new()),
         }
     };
-    PeerAnswer::Fetch { answer, high_watermark: Offset(partition.high_watermark), content }
+    PeerAnswer::Fetch { answer: reply, high_watermark: Offset(partition.high_watermark), content }
 }
 
 pub(super) fn snapshot_request(
@@ -263,10 +263,11 @@ pub(super) fn snapshot_request(
     }
 }
 
-/// Who asks in which epoch, for which snapshot, from which byte on.
+/// A FetchSnapshot request: the sender and its epoch, the snapshot id, and the byte position.
 pub(crate) type SnapshotAsked = ((ReplicaKey, LeaderEpoch), LogEnd, u64);
 
-/// `Err` names what is wrong with the request: INVALID_REQUEST as a whole, or a partition that is not there.
+/// Fails with INVALID_REQUEST unless the request has exactly one partition, and with UNKNOWN_TOPIC_OR_PARTITION if that is not
+/// the metadata partition.
 pub(crate) fn from_snapshot_request(
     request: snapshot::FetchSnapshotRequest,
 ) -> Result<SnapshotAsked, ErrorCode> {
@@ -286,7 +287,7 @@ pub(crate) fn from_snapshot_request(
 }
 
 pub(crate) fn snapshot_response(
-    answer: &Answer,
+    response: &Answer,
     chunk: Option<SnapshotChunk>,
     listener: &str,
 ) -> snapshot::FetchSnapshotResponse {
@@ -300,11 +301,11 @@ pub(crate) fn snapshot_response(
     };
     let partition = snapshot::ResponsePartitionSnapshot {
         index: 0,
-        error_code: answer.error.code(),
+        error_code: response.error.code(),
         snapshot_id: id,
         current_leader: snapshot::LeaderIdAndEpoch {
-            leader_id: leader_id(answer),
-            leader_epoch: answer.epoch.0,
+            leader_id: leader_id(response),
+            leader_epoch: response.epoch.0,
         },
         size,
         position,
@@ -319,7 +320,7 @@ pub(crate) fn snapshot_response(
             name: METADATA_TOPIC.into(),
             partitions: vec![partition],
         }],
-        node_endpoints: address(answer, listener).map(endpoint).into_iter().collect(),
+        node_endpoints: address(response, listener).map(endpoint).into_iter().collect(),
     }
 }
 
@@ -333,11 +334,11 @@ pub(super) fn from_snapshot_response(
     };
     let leader = partition.current_leader;
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == leader.leader_id);
-    let leads = (leader.leader_id, leader.leader_epoch);
-    let answer = answer(partition.error_code, leads, endpoint.map(|at| (at.host, at.port)), listener);
+    let leader_and_epoch = (leader.leader_id, leader.leader_epoch);
+    let response = answer(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
     let sizes = u64::try_from(partition.size).ok().zip(u64::try_from(partition.position).ok());
     let chunk = match (sizes, partition.unaligned_records) {
-        (Some((size, position)), Records::Bytes(bytes)) if answer.error == ErrorCode::None => {
+        (Some((size, position)), Records::Bytes(bytes)) if response.error == ErrorCode::None => {
             let id = LogEnd {
                 offset: Offset(partition.snapshot_id.end_offset),
                 epoch: LeaderEpoch(partition.snapshot_id.epoch),
@@ -346,5 +347,5 @@ pub(super) fn from_snapshot_response(
         }
         _ => None,
     };
-    PeerAnswer::Snapshot(answer, chunk)
+    PeerAnswer::Snapshot(response, chunk)
 }

@@ -1,6 +1,6 @@
-//! The quorum's thread: feeds the [`Node`] with what callers, peers and the clock say, and does what it asks for.
+//! The quorum thread. It passes requests, peer messages and timer events to the [`Node`] and executes the resulting actions.
 //!
-//! Commands that have gathered while the node was busy are taken together, so that their records share a flush.
+//! Commands that queue up while the node is busy are handled together, so that their records share one flush.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -21,18 +21,18 @@ use super::snapshotting::Snapshotting;
 use super::{Command, QuorumLeader};
 use crate::runtime::task;
 
-/// Commands that share one flush of the log.
+/// Maximum number of commands that share one flush of the log.
 const COMMANDS_PER_FLUSH_MAX: usize = 256;
-/// How often old snapshots are looked for, beside after each new one.
+/// Interval of the snapshot retention check. The check also runs after each new snapshot.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a leader that stops waits for its successor.
+/// How long a stopping leader waits for a successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where the node's news goes.
+/// The channels on which the worker publishes state changes.
 pub(super) struct Outlets {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     pub(super) leader: watch::Sender<QuorumLeader>,
-    /// The thread's own mailbox, for the answers of peers.
+    /// The thread's own command queue, used to deliver responses from peers.
     pub(super) mailbox: mpsc::WeakSender<Command>,
 }
 
@@ -44,17 +44,17 @@ pub(super) struct Worker {
     callers: HashMap<Ticket, oneshot::Sender<(ControllerReply, Offset)>>,
     asking: HashMap<Ticket, oneshot::Sender<PeerAnswer>>,
     tickets: u64,
-    /// Who waits for the end, and until when it may be put off.
+    /// Set during shutdown: the channel that signals completion, and the deadline for the leader handover.
     stopping: Option<(oneshot::Sender<()>, Instant)>,
 }
 
 impl Worker {
-    pub(super) fn new(node: Node, outlets: Outlets) -> Self {
+    pub(super) fn new(node: Node, publishers: Outlets) -> Self {
         let peers = Peers::new(&node.config, node.dir.meta.cluster_id.as_str().into());
         Self {
             node,
             peers,
-            outlets,
+            outlets: publishers,
             callers: HashMap::new(),
             asking: HashMap::new(),
             tickets: 0,
@@ -62,7 +62,7 @@ impl Worker {
         }
     }
 
-    /// Serves until it is told to stop or the log fails.
+    /// Runs until a stop command arrives or the log fails.
     pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Command>) -> anyhow::Result<()> {
         let mut cleaning = tokio::time::interval(CLEAN_INTERVAL);
         let mut snapshot = Snapshotting::default();
@@ -95,17 +95,17 @@ impl Worker {
         }
     }
 
-    /// Takes in a command and those that have gathered behind it, with one flush for all.
+    /// Handles a command and the commands queued behind it, with one flush for all.
     fn serve(&mut self, command: Command, inbox: &mut mpsc::Receiver<Command>) -> anyhow::Result<()> {
         let mut next = Some(command);
-        let mut taken = 0;
+        let mut count = 0;
         while let Some(command) = next {
             self.take(command)?;
-            taken += 1;
-            next = if taken < COMMANDS_PER_FLUSH_MAX { inbox.try_recv().ok() } else { None };
+            count += 1;
+            next = if count < COMMANDS_PER_FLUSH_MAX { inbox.try_recv().ok() } else { None };
         }
         self.node.flush(now())?;
-        // A mailbox that is never empty leaves the timer no turn.
+        // Check the deadline here, because a queue that is never empty would starve the timer.
         if self.node.next_deadline().is_some_and(|due| due <= now()) {
             self.node.on_deadline(now())?;
         }
@@ -113,15 +113,15 @@ impl Worker {
     }
 
     fn take(&mut self, command: Command) -> anyhow::Result<()> {
-        let ticket = self.ticket();
+        let call_id = self.ticket();
         match command {
-            Command::Submit { request, reply } => self.submit(ticket, request, reply)?,
-            Command::Ask { request, answer } => {
-                self.asking.retain(|_, answer| !answer.is_closed());
-                self.asking.insert(ticket, answer);
-                self.node.step(now(), Input::Request { ticket, request })?;
+            Command::Submit { request, reply } => self.submit(call_id, request, reply)?,
+            Command::Ask { request, answer: response } => {
+                self.asking.retain(|_, response| !response.is_closed());
+                self.asking.insert(call_id, response);
+                self.node.step(now(), Input::Request { ticket: call_id, request })?;
             }
-            Command::Answered { id, answer } => self.node.step(now(), Input::Answered { id, answer })?,
+            Command::Answered { id, answer: response } => self.node.step(now(), Input::Answered { id, answer: response })?,
             Command::View { view } => drop(view.send(self.node.view(now()))),
             Command::Stop { stopped } => {
                 self.stopping = Some((stopped, Instant::now() + HANDOVER_TIMEOUT));
@@ -133,12 +133,12 @@ impl Worker {
 
     fn submit(
         &mut self,
-        ticket: Ticket,
+        call_id: Ticket,
         request: ControllerRequest,
         reply: oneshot::Sender<(ControllerReply, Offset)>,
     ) -> anyhow::Result<()> {
-        self.callers.insert(ticket, reply);
-        self.node.submit(now(), ticket, request)
+        self.callers.insert(call_id, reply);
+        self.node.submit(now(), call_id, request)
     }
 
     fn ticket(&mut self) -> Ticket {
@@ -146,25 +146,25 @@ impl Worker {
         Ticket(self.tickets)
     }
 
-    /// Does what the node asks for.
+    /// Executes the node's pending actions.
     pub(super) fn act(&mut self) {
         for action in self.node.take_actions() {
             match action {
                 Action::Send { id, to, request } => {
                     let (peers, mailbox) = (self.peers.clone(), self.outlets.mailbox.clone());
                     task::spawn(async move {
-                        let answer = peers.ask(&to, request).await;
+                        let response = peers.ask(&to, request).await;
                         if let Some(mailbox) = mailbox.upgrade() {
-                            mailbox.send(Command::Answered { id, answer }).await.ok();
+                            mailbox.send(Command::Answered { id, answer: response }).await.ok();
                         }
                     });
                 }
-                Action::Answer { ticket, answer } => {
-                    // Whoever asked may have gone away.
-                    self.asking.remove(&ticket).and_then(|asking| asking.send(answer).ok());
+                Action::Answer { ticket: call_id, answer: response } => {
+                    // The requester may have disconnected.
+                    self.asking.remove(&call_id).and_then(|sender| sender.send(response).ok());
                 }
-                Action::Reply { ticket, reply, offset } => {
-                    self.callers.remove(&ticket).and_then(|caller| caller.send((reply, offset)).ok());
+                Action::Reply { ticket: call_id, reply, offset } => {
+                    self.callers.remove(&call_id).and_then(|caller| caller.send((reply, offset)).ok());
                 }
                 Action::Publish(image) => drop(self.outlets.images.send_replace(image)),
                 Action::LeaderChanged => drop(self.outlets.leader.send_replace(self.node.leader())),
@@ -191,14 +191,14 @@ impl Worker {
     }
 }
 
-/// `None` where the disk is full: the log is whole, and what was to be done beside it is tried again later.
+/// Maps a disk-full error to `Ok(None)`. The log is still intact, and the snapshot or cleanup is retried later.
 pub(super) fn unless_full<T>(done: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     match done {
         Ok(done) => Ok(Some(done)),
         Err(error) if error.downcast_ref::<StorageError>().is_some_and(StorageError::is_full) => {
             tracing::warn!(
                 error = format!("{error:#}"),
-                "metadata log is neither snapshotted nor cut meanwhile"
+                "disk is full; postponing metadata snapshots and log cleanup"
             );
             Ok(None)
         }
@@ -206,7 +206,7 @@ pub(super) fn unless_full<T>(done: anyhow::Result<T>) -> anyhow::Result<Option<T
     }
 }
 
-/// Resolves at `deadline`; never without one.
+/// Sleeps until `deadline`. Never completes if it is `None`.
 async fn until(deadline: Option<Timestamp>) {
     let wait_ms = deadline.map(|deadline| u64::try_from(deadline.ms_since(now())).unwrap_or(0));
     at(wait_ms.map(|ms| Instant::now() + Duration::from_millis(ms))).await;
@@ -219,11 +219,11 @@ async fn at(deadline: Option<Instant>) {
     }
 }
 
-/// The clock of the quorum: the time of day at the first call, and from then on one that nobody sets.
+/// Returns the quorum's time: the wall-clock time of the first call plus the monotonic time elapsed since then.
 pub(super) fn now() -> Timestamp {
     static STARTED: OnceLock<(Instant, Duration)> = OnceLock::new();
-    let of_day = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (started, since_epoch) = STARTED.get_or_init(|| (Instant::now(), of_day()));
+    let wall_clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let (started, since_epoch) = STARTED.get_or_init(|| (Instant::now(), wall_clock()));
     Timestamp(i64::try_from((*since_epoch + started.elapsed()).as_millis()).unwrap_or(i64::MAX))
 }
 
@@ -244,13 +244,13 @@ mod tests {
         let leader = watch::Sender::default();
         let (mailbox, mut inbox) = mpsc::channel(1);
         let config = crate::quorum::tests::config(&["broker.session.timeout.ms=300"]);
-        let outlets = Outlets { images, leader, mailbox: mailbox.downgrade() };
-        let (mut worker, identity) = crate::quorum::open(config, Arc::new(MemDisk::new()), outlets).unwrap();
+        let publishers = Outlets { images, leader, mailbox: mailbox.downgrade() };
+        let (mut worker, identity) = crate::quorum::open(config, Arc::new(MemDisk::new()), publishers).unwrap();
         let mut submit = |request| {
-            let (reply, mut answer) = oneshot::channel();
+            let (reply, mut response) = oneshot::channel();
             worker.serve(Command::Submit { request, reply }, &mut inbox).unwrap();
             worker.act();
-            answer.try_recv().unwrap().0
+            response.try_recv().unwrap().0
         };
         let feature = |name: &'static str, levels: &std::ops::RangeInclusive<i16>| Feature {
             name: name.into(),
@@ -267,7 +267,7 @@ mod tests {
         };
         let request =
             ControllerRequest::BrokerRegistration(BrokerRegistration { request, tells_previous_epoch: true });
-        let ControllerReply::Registration(Ok(broker_epoch)) = submit(request) else { panic!("refused") };
+        let ControllerReply::Registration(Ok(broker_epoch)) = submit(request) else { panic!("registration rejected") };
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: 2,
             broker_epoch,
@@ -279,7 +279,7 @@ mod tests {
         assert!(!is_fenced());
         let started = Instant::now();
         while !is_fenced() {
-            assert!(started.elapsed() < Duration::from_secs(30), "nobody misses its heartbeats");
+            assert!(started.elapsed() < Duration::from_secs(30), "the broker was not fenced after it stopped sending heartbeats");
             submit(ControllerRequest::DeleteTopics(DeleteTopics { topics: Vec::new() }));
         }
     }

@@ -1,11 +1,11 @@
-//! One partition on this broker: a log, the leader's state over it, and those who wait for it.
+//! One partition on this broker: its log, its replica state, and the requests that wait for it.
 //!
-//! An append is plan -> append -> apply under one short lock, never across an await; reads take no lock at all. What
-//! others wait for (the high watermark, leadership) is published in a watch after each change. Called by `api/`, by
-//! the coordinators and by [`crate::replica::registry`]. Where `flush.messages` asks for it, `flush` syncs before records count.
+//! An append runs plan -> append -> apply under one short lock, which is never held across an await. Reads take no lock. After
+//! each change, the high watermark and the leadership are published in a watch channel. Called by `api/`, the coordinators and
+//! [`crate::replica::registry`]. If `flush.messages` requires it, `flush` syncs records before they are acknowledged.
 //!
-//! Invariant: the log holds what the state says. Only the log applies batches to the state (`producers`), and every error of
-//! the log passes through `failure`.
+//! Invariant: the replica state matches the contents of the log. Only the log applies batches to the state (see `producers`), and
+//! every log error is handled by `failure`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -54,54 +54,54 @@ use producers::ReplicaProducers;
 pub(crate) use read::{Found, Isolation, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, InSync};
 
-/// The clock of everything that is written.
+/// Returns the wall-clock time. All written timestamps use it.
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// What is published of a partition.
+/// The published offsets and leadership state of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) high_watermark: Offset,
-    /// Where readers of committed records stop.
+    /// Consumers with `read_committed` isolation read up to this offset.
     pub(crate) last_stable_offset: Offset,
-    /// What a follower reads up to.
+    /// The log end offset. Followers read up to this offset.
     pub(crate) log_end: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) is_leader: bool,
-    /// Of a leader: the first epoch since it did not lead.
+    /// Leader only: the first epoch of the current continuous leadership.
     pub(crate) led_since: Option<LeaderEpoch>,
-    /// Another replica leads.
+    /// True if another replica is the leader.
     pub(crate) is_follower: bool,
-    /// Of a leader: where its epoch began.
+    /// Leader only: the start offset of its epoch.
     pub(crate) epoch_start: Option<Offset>,
-    /// Of a leader of others: where the first of the logs of its live followers starts.
+    /// Leader with followers only: the lowest log start offset of the live followers.
     pub(crate) followers_start: Option<Offset>,
-    /// The first record that must be synced before it is acknowledged.
+    /// Offset of the first record that must be synced before it is acknowledged.
     pub(crate) held_from: Option<Offset>,
     /// The replica is closed, or its directory failed. Nothing more is synced or committed.
     pub(crate) has_failed: bool,
 }
 
-/// Where a batch came to stand.
+/// The position of an appended batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Appended {
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
-    /// The broker's time, -1 where the producer's counts.
+    /// The broker's append time, or -1 if the topic uses the producer's timestamps.
     pub(crate) log_append_time: Timestamp,
     pub(crate) log_start_offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
 }
 
-/// How a producer wants its batch to be taken.
+/// The options of a Produce request that affect the append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ProduceTerms {
     pub(crate) acks_all: bool,
-    /// The request's version knows zstd.
+    /// True if the request version supports zstd.
     pub(crate) zstd_allowed: bool,
-    /// How its transaction is checked.
+    /// How the batch's transaction is verified.
     pub(crate) transaction: TransactionTerms,
 }
 
@@ -110,14 +110,14 @@ pub(crate) struct Partition {
     pub(crate) topic: ByteString,
     pub(crate) topic_id: TopicId,
     pub(crate) index: PartitionIndex,
-    /// The topic and the index as directories and checkpoints name them.
+    /// The topic and the index, as used in directory names and checkpoint files.
     pub(crate) key: PartitionKey,
-    /// Of the whole topic.
+    /// Traffic metrics, shared by all partitions of the topic.
     pub(crate) traffic: Arc<Traffic>,
     log: ArcSwap<Log>,
     dir: ArcSwap<LogDir>,
     future: Mutex<Option<moving::Future>>,
-    /// A flush runs for those who wait for the disk. Changes under the lock of `state` alone.
+    /// True while a flush runs for requests that wait for a sync. Changed only under the `state` lock.
     is_flushing: AtomicBool,
     state: Mutex<Replica>,
     config: ArcSwap<TopicConfig>,
@@ -125,26 +125,27 @@ pub(crate) struct Partition {
     /// `replica.lag.time.max.ms`.
     lag_ms_max: i64,
     progress: watch::Sender<Progress>,
-    /// Idempotent producers as of the last change.
+    /// Number of idempotent producers after the last change.
     producer_count: AtomicUsize,
-    /// When everything was durable last, in milliseconds.
+    /// Time of the last complete flush, in milliseconds.
     flushed_at: AtomicI64,
-    /// What a crash would have made the next start read, as of the last look.
+    /// Bytes that log recovery would have to read after a crash, as of the last check.
     unchecked_bytes: AtomicU32,
-    /// The folder's name may belong to another log by now. Held while files come and go by name, appends excepted.
+    /// True once the directory name may belong to another log. The lock is held while files are created, renamed or deleted,
+    /// except by appends.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
     failures: failure::Failures,
 }
 
 impl Partition {
-    /// Checks a producer's records and appends them. They are acknowledged once [`Partition::committed`] says so.
+    /// Validates a producer's records and appends them. They are acknowledged once [`Partition::committed`] succeeds.
     pub(crate) fn produce(
         self: &Arc<Self>,
         records: Bytes,
-        terms: ProduceTerms,
+        options: ProduceTerms,
     ) -> Result<Appended, Rejection> {
-        let result = self.check_and_append(records, terms);
+        let result = self.check_and_append(records, options);
         self.traffic.produced(result.is_ok());
         result
     }
@@ -152,22 +153,22 @@ impl Partition {
     fn check_and_append(
         self: &Arc<Self>,
         records: Bytes,
-        terms: ProduceTerms,
+        options: ProduceTerms,
     ) -> Result<Appended, Rejection> {
-        let refused = |code: ErrorCode| Rejection::new(code, "");
-        self.check_leader(LeaderEpoch::NONE).map_err(refused)?;
+        let reject = |code: ErrorCode| Rejection::new(code, "");
+        self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
         let (config, now) = (self.config.load(), now());
-        let valid = validate_produced(records, &rules(&config, terms), now)?;
+        let valid = validate_produced(records, &rules(&config, options), now)?;
         let batch = valid.batch();
         if batch.size_bytes() > usize::try_from(config.segment_bytes).unwrap_or(usize::MAX) {
-            return Err(refused(ErrorCode::RecordListTooLarge));
+            return Err(reject(ErrorCode::RecordListTooLarge));
         }
-        let origin = AppendOrigin::Client { acks_all: terms.acks_all, transaction: terms.transaction };
-        self.append_batch(self.lock(), batch, origin, now).map_err(refused)
+        let origin = AppendOrigin::Client { acks_all: options.acks_all, transaction: options.transaction };
+        self.append_batch(self.lock(), batch, origin, now).map_err(reject)
     }
 
-    /// What a producer must show to append the first batch of a transaction, which has this sequence, once the coordinator has
-    /// agreed; `None` where a transaction is open.
+    /// Returns the verification guard for the first batch of a transaction, which has this `sequence`. The append must present
+    /// the guard after the coordinator has verified the transaction. Returns `None` if a transaction is already open.
     pub(crate) fn guard(
         &self,
         producer: (ProducerId, ProducerEpoch),
@@ -177,13 +178,13 @@ impl Partition {
         self.lock().guard(producer, sequence, now())
     }
 
-    /// Ends a transaction here.
+    /// Appends a marker that ends a transaction in this partition.
     pub(crate) fn mark(self: &Arc<Self>, batch: &RecordBatch, marker: Marker) -> Result<Appended, ErrorCode> {
         self.check_leader(LeaderEpoch::NONE)?;
         self.append_batch(self.lock(), batch, AppendOrigin::Marker(marker), now())
     }
 
-    /// Appends a batch that a coordinator of this broker built, if this broker has led without a break since `led_since`.
+    /// Appends a batch from a local coordinator. Fails unless this broker has been the leader continuously since `led_since`.
     pub(crate) fn append(
         self: &Arc<Self>,
         batch: &RecordBatch,
@@ -266,7 +267,8 @@ impl Partition {
         self.close_if_appends_keep_failing(state, appended, now)
     }
 
-    /// Kafka answers a retry with the timestamp of the first try, whatever the topic's timestamp type.
+    /// Builds the result for a duplicate batch. As in Kafka, it has the timestamp of the first attempt, regardless of the topic's
+    /// timestamp type.
     fn duplicate(
         &self,
         batch: &milena_core::partition::BatchMetadata,
@@ -281,72 +283,72 @@ impl Partition {
         }
     }
 
-    /// What is published now.
+    /// Returns the currently published state.
     pub(crate) fn progress(&self) -> Progress {
         *self.progress.borrow()
     }
 
-    /// Tells of every change of what is published.
+    /// Subscribes to changes of the published state.
     pub(crate) fn watch(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }
 
-    /// The offset after the last committed record.
+    /// Returns the offset after the last committed record.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.progress().high_watermark
     }
 
-    /// The first offset that can be read.
+    /// Returns the first offset that can be read.
     pub(crate) fn log_start_offset(&self) -> Offset {
         self.log().start_offset()
     }
 
-    /// The offset that the next record gets.
+    /// Returns the offset of the next record to be appended.
     pub(crate) fn log_end_offset(&self) -> Offset {
         self.log().end_offset()
     }
 
-    /// Bytes of the log, indexes not counted.
+    /// Returns the size of the log, excluding indexes.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.log().size_bytes()
     }
 
-    /// The idempotent producers that are remembered.
+    /// Returns the state of all tracked idempotent producers.
     pub(crate) fn producers(&self) -> Vec<Restored> {
         self.lock().producers().iter().collect()
     }
 
-    /// How many idempotent producers are remembered.
+    /// Returns the number of tracked idempotent producers.
     pub(crate) fn producer_count(&self) -> usize {
         self.producer_count.load(Ordering::Relaxed)
     }
 
-    /// Whether this replica leads, and its oldest open transaction was silent for longer than `silence_ms_max`.
+    /// Returns true if this replica is the leader and its oldest open transaction has been idle for longer than `silence_ms_max`.
     pub(crate) fn has_late_transaction(&self, silence_ms_max: i64) -> bool {
         let state = self.lock();
         let is_late = |last: Timestamp| last.0 > 0 && now().ms_since(last) > silence_ms_max;
         state.is_leader() && state.producers().oldest_open_timestamp().is_some_and(is_late)
     }
 
-    /// Segments of the log.
+    /// Returns the number of log segments.
     pub(crate) fn segment_count(&self) -> usize {
         self.log().segment_count()
     }
 
-    /// Compares the epoch a caller believes in; -1 is not compared.
-    pub(crate) fn check_leader(&self, believed: LeaderEpoch) -> Result<(), ErrorCode> {
+    /// Checks that this replica is the leader in the epoch that the caller expects. An epoch of -1 skips the epoch comparison.
+    pub(crate) fn check_leader(&self, expected_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         let progress = self.progress();
-        check_leader(believed, progress.leader_epoch, progress.is_leader)
+        check_leader(expected_epoch, progress.leader_epoch, progress.is_leader)
     }
 
-    /// Stops leading and following. Those who wait are told.
+    /// Stops leading or following, and notifies the waiting requests.
     pub(crate) fn resign(&self, epoch: LeaderEpoch) {
         let mut state = self.lock();
         state.resign(epoch);
         self.publish(&state);
     }
 
-    /// Takes over a changed configuration of the topic.
+    /// Applies a changed topic configuration.
     pub(crate) fn configure(&self, config: Arc<TopicConfig>) {
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
@@ -370,7 +372,7 @@ impl Partition {
             held_from: state.held_from(),
             has_failed: false,
         };
-        // Who subscribes looks before it waits, so nobody misses what is published while there are no receivers.
+        // Subscribers read the value before they wait, so skipping the notification when there are no receivers loses no update.
         let is_watched = || self.progress.receiver_count() > 0;
         self.progress.send_if_modified(|published| {
             progress.has_failed = published.has_failed;
@@ -378,7 +380,7 @@ impl Partition {
         });
     }
 
-    /// An open transaction can begin below the log start offset.
+    /// Returns the last stable offset, raised to the log start offset because an open transaction can begin below it.
     fn last_stable_offset(&self, state: &Replica) -> Offset {
         let (stable, committed) = (state.last_stable_offset(), state.high_watermark());
         if stable < committed { stable.max(self.log().start_offset()).min(committed) } else { stable }
@@ -388,18 +390,18 @@ impl Partition {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an append would have to wait.
+    /// Returns true if an append would block on a lock.
     #[cfg(test)]
     pub(crate) fn is_locked(&self) -> bool {
         self.state.try_lock().is_err() || self.log().is_locked()
     }
 
-    /// The directory of the log.
+    /// Returns the log directory that holds the log.
     pub(crate) fn dir(&self) -> Arc<LogDir> {
         self.dir.load_full()
     }
 
-    /// The log; another one takes its place when the replica moves.
+    /// Returns the current log. It is replaced when the replica moves to another log directory.
     fn log(&self) -> Guard<Arc<Log>> {
         self.log.load()
     }
@@ -414,7 +416,7 @@ fn replica_rules(config: &TopicConfig, lag_ms_max: i64) -> ReplicaRules {
     ReplicaRules { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1), lag_ms_max }
 }
 
-fn rules(config: &TopicConfig, terms: ProduceTerms) -> ValidationRules {
+fn rules(config: &TopicConfig, options: ProduceTerms) -> ValidationRules {
     let create_time = TimestampRule::CreateTime {
         before_max_ms: config.message_timestamp_before_max_ms,
         after_max_ms: config.message_timestamp_after_max_ms,
@@ -424,7 +426,7 @@ fn rules(config: &TopicConfig, terms: ProduceTerms) -> ValidationRules {
         compacted: config.cleanup_compact,
         compression: target_compression(config.compression_type),
         batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
-        zstd_allowed: terms.zstd_allowed,
+        zstd_allowed: options.zstd_allowed,
     }
 }
 
@@ -433,7 +435,7 @@ fn target_compression(compression: CompressionType) -> Option<TargetCompression>
     match compression {
         CompressionType::Producer => None,
         CompressionType::Uncompressed => target(Compression::None, None),
-        // -1 is the codec's usual level.
+        // -1 selects the codec's default level.
         CompressionType::Gzip(level) => target(Compression::Gzip, Some(level).filter(|level| *level > 0)),
         CompressionType::Snappy => target(Compression::Snappy, None),
         CompressionType::Lz4(level) => target(Compression::Lz4, Some(level)),
@@ -454,7 +456,7 @@ fn log_config(config: &TopicConfig) -> LogConfig {
     }
 }
 
-/// The active segment is never cleaned, so it must end before its records become too old to be uncleaned (KIP-354).
+/// The active segment is never compacted, so it must roll before its records exceed `max.compaction.lag.ms` (KIP-354).
 fn segment_age_ms_max(config: &TopicConfig) -> i64 {
     if config.cleanup_compact {
         config.segment_ms.min(config.max_compaction_lag_ms)

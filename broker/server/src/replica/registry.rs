@@ -1,12 +1,13 @@
-//! The partitions of this broker: found by name or topic id, opened, changed and deleted as the metadata image says.
+//! The registry of this broker's partitions. It looks them up by name or topic id, and opens, updates and deletes them to match
+//! the metadata image.
 //!
-//! Look-ups read an immutable map and never wait. [`Partitions::apply`] is called once per new image, in order, before
-//! the image is shown to anybody: whoever sees a topic can use it. A deleted partition's folder is renamed at once and
-//! removed in the background.
+//! Lookups read an immutable map and never block. [`Partitions::apply`] is called once per new image, in order, before the image
+//! is published, so every visible topic is usable. A deleted partition's directory is renamed immediately and removed in the
+//! background.
 //!
-//! The quorum formats the log directories before they come here, when they are locked. `__cluster_metadata-0` in one of
-//! them belongs to the quorum and is left alone. Where a log is not in the directory that its record names, the
-//! controller is told ([`Assignments`]).
+//! The log directories are already locked, and formatted by the quorum, when the registry opens them. `__cluster_metadata-0`
+//! belongs to the quorum and is ignored. If a log is not in the directory that the metadata assigns, the actual directory is
+//! reported to the controller ([`Assignments`]).
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -73,7 +74,7 @@ struct Inner {
     dirs: LogDirs,
     properties: Properties,
     live: LiveProperties,
-    /// The logs are open, so that it depends on this run how the next one finds them.
+    /// True once the logs are open. From then on, this run determines the state in which the next run finds them.
     is_recovered: AtomicBool,
     hosted: ArcSwap<Hosted>,
     metrics: StorageMetrics,
@@ -81,32 +82,32 @@ struct Inner {
     assignments: Assignments,
     lost: LostLogs,
     moves: Moves,
-    /// One change at a time.
+    /// Serializes changes.
     changes: Mutex<()>,
     producer_ids: ProducerIds,
     condemned: Condemned,
     offline: Mutex<BTreeMap<Key, OfflineReplica>>,
     /// `log.txnindex.rebuild`.
     rebuilds_aborted_indexes: bool,
-    /// Logs were opened that could not be before.
+    /// Notified when logs that previously failed to open have been opened.
     reopened: Notify,
 }
 
-/// What is there, and the image that says so.
+/// The local partitions and the image that they correspond to.
 #[derive(Clone, Default)]
 struct Hosted {
     image: MetadataImage,
     by_id: imbl::HashMap<TopicId, Arc<HostedTopic>>,
     by_name: imbl::HashMap<ByteString, Arc<HostedTopic>>,
-    /// An offline replica has returned in the change that is being made.
+    /// True if an offline replica was reopened in the current change.
     has_reopened: bool,
 }
 
-/// The partitions of one topic that are here.
+/// The local partitions of one topic.
 type HostedTopic = BTreeMap<PartitionIndex, Arc<Partition>>;
 
 impl Partitions {
-    /// Takes over the log directories, which are locked and formatted. No log is opened yet.
+    /// Creates the registry for log directories that are already locked and formatted. Opens no log yet.
     pub(crate) fn open(
         config: &Config,
         directories: &[Directory],
@@ -138,8 +139,8 @@ impl Partitions {
         })))
     }
 
-    /// Remembers under which epoch this broker is registered, or is about to be. Goes on in the background when it is
-    /// dropped.
+    /// Stores the broker epoch of this run, or its pending registration, in the log directories. The write continues in the
+    /// background if the future is dropped.
     pub(crate) fn mark_run(&self, run: Run) -> impl Future<Output = ()> + use<> {
         let partitions = self.clone();
         let marked = crate::runtime::task::spawn_blocking(move || {
@@ -148,27 +149,27 @@ impl Partitions {
         async move { marked.await.unwrap_or_default() }
     }
 
-    /// The run before this one, if all it had written is here; none after a crash of the machine.
+    /// Returns the previous run if none of its writes were lost. Returns `None` after a machine crash.
     pub(crate) fn last_run(&self) -> Option<Run> {
         self.0.dirs.last_run()
     }
 
-    /// The log directories.
+    /// Returns the log directories.
     pub(crate) fn dirs(&self) -> &[Arc<LogDir>] {
         self.0.dirs.all()
     }
 
-    /// The ids of the log directories that take no new replicas.
+    /// Returns the ids of the log directories that accept no new replicas.
     pub(crate) fn cordoned(&self) -> Vec<Uuid> {
         self.0.dirs.cordoned()
     }
 
-    /// What the controller is told of the directories of logs.
+    /// Returns the queue of directory assignments to report to the controller.
     pub(crate) fn assignments(&self) -> &Assignments {
         &self.0.assignments
     }
 
-    /// The partition of a topic's name.
+    /// Looks up a partition by topic name.
     pub(crate) fn of(&self, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
         let hosted = self.0.hosted.load();
         match hosted.by_name.get(topic).and_then(|partitions| partitions.get(&index)) {
@@ -180,7 +181,7 @@ impl Partitions {
         }
     }
 
-    /// The partition of a topic's id.
+    /// Looks up a partition by topic id.
     pub(crate) fn of_id(&self, topic: TopicId, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
         let hosted = self.0.hosted.load();
         match hosted.by_id.get(&topic).and_then(|partitions| partitions.get(&index)) {
@@ -193,18 +194,18 @@ impl Partitions {
         }
     }
 
-    /// Every partition here.
+    /// Returns all partitions on this broker.
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
         self.0.hosted.load().partitions().cloned().collect()
     }
 
-    /// Resolves when logs were opened, at other times than in [`Partitions::apply`], that could not be before.
+    /// Waits until logs that previously failed to open are opened outside of [`Partitions::apply`].
     pub(crate) async fn reopened(&self) {
         self.0.reopened.notified().await;
     }
 
-    /// Brings what is here in line with `image`. The changes are those since the image that the logs were opened or last
-    /// changed for, which only this type knows.
+    /// Updates the local partitions to match `image`. Computes its own delta, because only the registry knows the image for which
+    /// the logs were last opened or updated.
     pub(crate) fn apply(&self, image: &MetadataImage) {
         self.0.change_hosted(|hosted| self.apply_to(hosted, image));
     }
@@ -212,7 +213,7 @@ impl Partitions {
     fn apply_to(&self, hosted: &mut Hosted, image: &MetadataImage) {
         let delta = &MetadataDelta::between(&hosted.image, image);
         hosted.image = image.clone();
-        // A topic may be created again under the name of one that is deleted, so the old folders move first.
+        // A new topic may reuse the name of a deleted one, so the old directories are renamed first.
         let deleted: Vec<_> = delta.deleted_topics.iter().flat_map(|topic| hosted.remove(topic)).collect();
         self.0.delete(&deleted);
         delta.deleted_topics.iter().for_each(|topic| self.0.traffic.forget(topic.id));
@@ -237,7 +238,7 @@ impl Partitions {
         self.0.delete(&removed);
     }
 
-    /// Opens the partitions of `topic` that belong here, updates those that are here, takes out the others.
+    /// Opens the partitions of `topic` that are assigned to this broker, updates the open ones, and removes the others.
     fn host(&self, hosted: &mut Hosted, topic: &TopicImage, removed: &mut Vec<Arc<Partition>>) {
         let mut partitions =
             hosted.by_id.get(&topic.id).map(|topic| HostedTopic::clone(topic)).unwrap_or_default();
@@ -316,7 +317,7 @@ impl Hosted {
 }
 
 impl Inner {
-    /// Why a partition of the image is not here.
+    /// Returns the error code for a partition that exists in the image but is not open on this broker.
     fn absence(&self, image: &PartitionImage) -> ErrorCode {
         let belongs_here = image.replicas.contains(&self.node_id);
         if belongs_here { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
@@ -330,7 +331,7 @@ impl Inner {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Leads, follows or does neither, as `assigned` says, which is of `image`.
+    /// Makes the replica a leader, a follower or neither, according to `assigned`, the partition's entry in `image`.
     fn take_role(&self, image: &MetadataImage, partition: &Partition, assigned: &PartitionImage) {
         let (epoch, partition_epoch) = (assigned.leader_epoch, assigned.partition_epoch);
         if assigned.leader == self.node_id {
@@ -345,10 +346,11 @@ impl Inner {
     }
 }
 
-/// Of `node`, where its replica can be used. One in a directory that failed is not waited for, unlike in Apache Kafka.
+/// Returns the broker state of `node` if its replica is usable. Unlike Apache Kafka, the leader does not wait for a replica in a
+/// failed directory.
 fn live_replica(image: &MetadataImage, assigned: &PartitionImage, node: NodeId) -> Option<LiveBroker> {
     let broker = image.broker(node).filter(|broker| !broker.fenced)?;
-    // A log that was lost is being filled again.
+    // A replica whose log was lost counts as live, because it is being replicated again.
     assigned.directory(node).filter(|directory| *directory == LOST || broker.has_online(*directory))?;
     Some(LiveBroker { epoch: broker.epoch, is_stopping: broker.in_controlled_shutdown })
 }

@@ -1,7 +1,8 @@
-//! Throttles of replication (KIP-73): one for what this broker sends as leader, one for what it fetches as follower.
+//! Replication throttles (KIP-73): one for the data that this broker sends as a leader, one for the data that it fetches as a
+//! follower.
 //!
-//! They concern partitions alone that a topic's `*.replication.throttled.replicas` names, and replicas that are not in
-//! sync. Which rates hold is read anew each time.
+//! They apply only to out-of-sync replicas of the partitions listed in a topic's `*.replication.throttled.replicas`. The rate
+//! limit is read from the current configuration on every check.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,14 +13,14 @@ use milena_core::quota::{ByteRate, Windows};
 use crate::config::LiveProperties;
 use crate::replica::partition::now;
 
-/// Both throttles; clones share them.
+/// The leader and follower throttles. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Throttles {
     pub(crate) leader: Arc<Throttle>,
     pub(crate) follower: Arc<Throttle>,
 }
 
-/// See the file.
+/// Measures a byte rate and compares it with a dynamically configured limit.
 pub(crate) struct Throttle {
     limit: &'static Key,
     live: LiveProperties,
@@ -45,7 +46,7 @@ impl Throttle {
         Self { limit, live: live.clone(), rate: Mutex::new(ByteRate::new(windows)) }
     }
 
-    /// What is moved between log directories (KIP-113).
+    /// Creates the throttle for moves between log directories (KIP-113).
     pub(crate) fn of_moves(live: &LiveProperties) -> Self {
         let properties = live.current();
         let count = properties.int(&server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM);
@@ -55,14 +56,14 @@ impl Throttle {
         Self::new(live, &throttles::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND, windows)
     }
 
-    /// Counts bytes of a throttled partition.
+    /// Records bytes transferred for a throttled partition.
     pub(crate) fn record(&self, bytes: usize) {
         if bytes > 0 {
             self.rate.lock().unwrap_or_else(PoisonError::into_inner).record(now(), bytes as u64);
         }
     }
 
-    /// Whether replicas that are behind are to wait.
+    /// Returns true if the rate exceeds the limit, so that throttled replicas must wait.
     pub(crate) fn is_exceeded(&self) -> bool {
         let limit = u64::try_from(self.live.current().long(self.limit)).unwrap_or(0);
         self.rate.lock().unwrap_or_else(PoisonError::into_inner).is_above(now(), limit)

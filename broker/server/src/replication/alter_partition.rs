@@ -1,8 +1,8 @@
-//! Changes of in-sync replicas on their way to the active controller: the AlterPartition exchange of this broker.
+//! Sends this broker's ISR changes to the active controller with AlterPartition requests.
 //!
-//! Leaders propose ([`milena_core::partition::isr`]), one change per partition at a time, and what became of each goes back
-//! to its partition. A controller that does not answer, or not to this, is asked again as long as the partition still
-//! wants it. A timer looks for followers that are behind for too long, at half the time that they have.
+//! A leader proposes at most one change per partition at a time ([`milena_core::partition::isr`]), and the result is passed back
+//! to the partition. If the controller does not respond, or omits the partition, the request is retried as long as the partition
+//! still needs the change. A timer checks for lagging followers at half of `replica.lag.time.max.ms`.
 //!
 //! Source: `AlterPartitionManager` of Apache Kafka, KIP-497.
 
@@ -24,10 +24,10 @@ use crate::replica::registry::Partitions;
 use crate::rpc::update_queue::{Exchange, Key, Pace};
 
 const PACE: Pace = Pace { partitions_max: 10_000, pause: Duration::from_millis(50) };
-/// The in-sync replicas are complete: no leader recovers from an unclean election.
+/// The leader recovery state RECOVERED. Milena's leaders never report that they are recovering from an unclean election.
 const RECOVERED: i8 = 0;
 
-/// The changes that wait; clones share them.
+/// Pending ISR changes. Clones share the queue.
 #[derive(Clone, Default)]
 pub(crate) struct IsrChanges(Exchange<Change>);
 
@@ -37,12 +37,12 @@ struct Change {
 }
 
 impl IsrChanges {
-    /// Asks the controller for an ISR, in the background.
+    /// Queues an ISR proposal for the controller.
     pub(crate) fn submit(&self, partition: Arc<Partition>, proposal: IsrProposal) {
         self.0.submit((partition.topic_id, partition.index), Change { partition, proposal });
     }
 
-    /// Looks for followers that are behind, every half of `lag`, until `stop`.
+    /// Checks for lagging followers every `lag / 2` and proposes their removal, until `stop` is cancelled.
     pub(crate) async fn shrink(self, partitions: Partitions, lag: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval((lag / 2).max(Duration::from_millis(1)));
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
@@ -54,20 +54,20 @@ impl IsrChanges {
         }
     }
 
-    /// Exchanges changes with the controller by `ask`, until `stop`. `broker` is this one and the epoch of its registration.
+    /// Sends the queued changes with `send` until `stop` is cancelled. `broker` returns this broker's id and epoch.
     pub(crate) async fn run<F>(
         self,
-        ask: impl Fn(AlterPartitionRequest) -> F,
+        send: impl Fn(AlterPartitionRequest) -> F,
         broker: impl Fn() -> (NodeId, i64),
         stop: CancellationToken,
     ) where
         F: Future<Output = Result<AlterPartitionResponse, ClientError>>,
     {
-        let tell = |changes| {
-            let asked = ask(request(broker(), &changes));
-            async { settle(changes, asked.await) }
+        let send_batch = |changes| {
+            let pending = send(request(broker(), &changes));
+            async { settle(changes, pending.await) }
         };
-        self.0.run(PACE, tell, &stop).await;
+        self.0.run(PACE, send_batch, &stop).await;
     }
 }
 
@@ -97,37 +97,37 @@ fn request(
     AlterPartitionRequest { broker_id, broker_epoch, topics }
 }
 
-/// Tells the partitions; yields what is to be asked again.
+/// Passes the results to the partitions. Returns the changes to retry.
 fn settle(
     changes: BTreeMap<Key, Change>,
-    answer: Result<AlterPartitionResponse, ClientError>,
+    result: Result<AlterPartitionResponse, ClientError>,
 ) -> BTreeMap<Key, Change> {
-    let answers = match answer {
+    let results = match result {
         Ok(response) if response.error_code == ErrorCode::None.code() => by_partition(response),
         Ok(response) => {
             let code = ErrorCode::from(response.error_code);
-            tracing::warn!(%code, "the controller refused changes of in-sync replicas, asking again");
+            tracing::warn!(%code, "the controller rejected ISR changes; retrying");
             BTreeMap::new()
         }
         Err(error) => {
-            tracing::warn!(%error, "no controller took changes of in-sync replicas, asking again");
+            tracing::warn!(%error, "cannot send ISR changes to the controller; retrying");
             BTreeMap::new()
         }
     };
-    let is_again = |(key, change): &(Key, Change)| {
-        // Nothing is known of what was not answered.
-        let answer = answers.get(key).cloned().unwrap_or(Err(ErrorCode::RequestTimedOut));
-        if let Err(code) = &answer {
+    let should_retry = |(key, change): &(Key, Change)| {
+        // The outcome is unknown for a partition that is missing from the response.
+        let result = results.get(key).cloned().unwrap_or(Err(ErrorCode::RequestTimedOut));
+        if let Err(code) = &result {
             let (topic, partition) = (&change.partition.topic, change.partition.index.0);
-            tracing::debug!(%topic, partition, %code, "in-sync replicas stay");
+            tracing::debug!(%topic, partition, %code, "ISR change failed");
         }
-        change.partition.on_isr_answer(&change.proposal, answer)
+        change.partition.on_isr_answer(&change.proposal, result)
     };
-    changes.into_iter().filter(is_again).collect()
+    changes.into_iter().filter(should_retry).collect()
 }
 
 fn by_partition(response: AlterPartitionResponse) -> BTreeMap<Key, Result<IsrAnswer, ErrorCode>> {
-    let answer = |partition: ResponsePartitionData| match ErrorCode::from(partition.error_code) {
+    let to_result = |partition: ResponsePartitionData| match ErrorCode::from(partition.error_code) {
         ErrorCode::None => Ok(IsrAnswer {
             leader_epoch: LeaderEpoch(partition.leader_epoch),
             partition_epoch: partition.partition_epoch,
@@ -136,10 +136,10 @@ fn by_partition(response: AlterPartitionResponse) -> BTreeMap<Key, Result<IsrAns
         code => Err(code),
     };
     let topics = response.topics.into_iter().flat_map(|topic| {
-        let of_topic = move |partition: ResponsePartitionData| {
-            ((TopicId(topic.topic_id), PartitionIndex(partition.partition_index)), answer(partition))
+        let topic_entries = move |partition: ResponsePartitionData| {
+            ((TopicId(topic.topic_id), PartitionIndex(partition.partition_index)), to_result(partition))
         };
-        topic.partitions.into_iter().map(of_topic)
+        topic.partitions.into_iter().map(topic_entries)
     });
     topics.collect()
 }

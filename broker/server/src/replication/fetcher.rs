@@ -1,9 +1,9 @@
-//! What this broker follows: each partition by one fetcher of its leader, `num.replica.fetchers` of them per leader.
+//! Assigns each followed partition to one fetcher of its leader. Each leader has `num.replica.fetchers` fetchers.
 //!
-//! [`Followers::apply`] is called once per new image, after the partitions have acted on it; what could not be opened then
-//! is followed when it is. A fetcher is a task with one
-//! connection to the leader's listener among brokers; it ends when nothing is left to it. What it may do with a log
-//! the partition decides, under its lock and for one leader epoch.
+//! [`Followers::apply`] is called once per new image, after the partitions have applied it. A log that could not be opened at
+//! that time is followed once it opens. A fetcher is a task with one connection to the leader's inter-broker listener, and it
+//! stops when it has no partitions left. The partition checks each of the fetcher's log changes under its lock, against the
+//! leader epoch.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -30,7 +30,7 @@ mod link;
 use fetching::Fetching;
 use link::Links;
 
-/// What every fetcher needs.
+/// The broker components that the fetchers use.
 pub(crate) struct Surroundings {
     pub(crate) quorum: QuorumHandle,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -40,7 +40,7 @@ pub(crate) struct Surroundings {
     pub(crate) stop: CancellationToken,
 }
 
-/// All fetchers; clones share them.
+/// All fetchers of this broker. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Followers(Arc<Shared>);
 
@@ -51,7 +51,7 @@ struct Shared {
     partitions: Partitions,
     throttle: Arc<Throttle>,
     stop: CancellationToken,
-    /// The newest image. Held while it is acted on.
+    /// The latest image. The lock is held while the image is applied.
     image: Mutex<Arc<MetadataImage>>,
     table: Mutex<Table>,
 }
@@ -62,7 +62,7 @@ struct Table {
     assigned: HashMap<Key, FetcherId>,
 }
 
-/// One of the fetchers of a leader.
+/// Identifies one of the fetchers for a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct FetcherId {
     leader: NodeId,
@@ -70,9 +70,9 @@ struct FetcherId {
 }
 
 impl Followers {
-    /// Follows nothing yet.
-    pub(crate) fn new(config: &Config, surroundings: Surroundings) -> Self {
-        let Surroundings { quorum, lifecycle, partitions, throttle, suspects, stop } = surroundings;
+    /// Creates an empty set of fetchers.
+    pub(crate) fn new(config: &Config, context: Surroundings) -> Self {
+        let Surroundings { quorum, lifecycle, partitions, throttle, suspects: liveness, stop } = context;
         let properties = &config.properties;
         let settings = FetcherSettings {
             node_id: config.node_id,
@@ -85,7 +85,7 @@ impl Followers {
         Self(Arc::new(Shared {
             settings,
             per_leader: u64::try_from(properties.int(&server::NUM_REPLICA_FETCHERS)).unwrap_or(1).max(1),
-            links: Links::new(config, (quorum, lifecycle, suspects)),
+            links: Links::new(config, (quorum, lifecycle, liveness)),
             partitions,
             throttle,
             stop,
@@ -94,7 +94,7 @@ impl Followers {
         }))
     }
 
-    /// Follows what the new image says, which differs by `delta` from the one before.
+    /// Updates the followed partitions to match the new image. `delta` is its difference from the previous image.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let mut newest = self.image();
         newest.clone_from(image);
@@ -107,7 +107,7 @@ impl Followers {
         }
     }
 
-    /// Follows what is opened at other times, until it is dropped.
+    /// Starts following logs when they are reopened outside of an image update. Runs until the future is dropped.
     pub(crate) async fn follow_reopened(self) {
         loop {
             self.0.partitions.reopened().await;
@@ -176,7 +176,7 @@ impl Followers {
         task::keep("fetcher", async move { run.run(&shared.links, &shared.partitions, &shared.stop).await });
     }
 
-    /// Records without epochs cannot be compared with the leader's.
+    /// Truncates a log without leader epochs to its high watermark, because such records cannot be compared with the leader's.
     fn cut_unproven(&self, partition: &Arc<Partition>, leader_epoch: LeaderEpoch) {
         let position = partition.position();
         if position.last_epoch != LeaderEpoch::NONE || position.log_end == Offset::ZERO {

@@ -1,16 +1,16 @@
-//! Leaders that may be gone, and those that just went: their connection to this broker's fetcher ended a moment ago.
+//! Tracks leaders that may have failed, because a fetcher of this broker recently lost its connection to them.
 //!
-//! A client asks for metadata as soon as its connection to a killed leader breaks, a tenth of a second before the
-//! controller knows for sure. Two answers would cost clients of librdkafka a second each, which is how often they look for
-//! lost leaders:
+//! A client requests metadata as soon as its connection to a killed leader breaks, about 100 ms before the controller confirms
+//! the failure. librdkafka looks for lost leaders once per second, so each of these two responses would delay it by a second:
 //!
-//! - One that still names the leader they just lost. So [`Suspects::verdict`] holds the answer back until the metadata names
-//!   others or the leader is reached again, for [`PATIENCE`] at most.
-//! - One that names the next leader and no longer the broker that is gone: its thread ends before it hands its
-//!   partitions over, and they have no leader once more. So it stays named for [`NAMED`] ([`Suspects::is_named`]). The price:
-//!   a client that has not asked since goes on with the pauses between its dials, should the broker soon lead again.
+//! - A response that still lists the failed leader. [`Suspects::verdict`] therefore delays the response until the metadata has
+//!   new leaders or the leader is reachable again, for at most [`PATIENCE`].
+//! - A response that lists the new leader but omits the failed broker. librdkafka then stops that broker's thread before it hands
+//!   over its partitions, which lose their leader again. The failed broker therefore stays listed for [`NAMED`]
+//!   ([`Suspects::is_named`]). The drawback: if the broker soon leads again, a client that has not refreshed its metadata keeps
+//!   its reconnect backoff.
 //!
-//! Nothing is decided here: see `prober`.
+//! This module does not fence brokers; see `membership::failure_detector`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,34 +22,35 @@ use tokio::time::Instant;
 
 use crate::quorum::QuorumHandle;
 
-/// Longer than it takes to elect another controller and to fence a broker whose process is gone, on a busy machine too.
+/// Longer than electing a new controller and fencing a dead broker take, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Long enough for clients to learn the next leaders.
+/// How long a failed broker stays in Metadata responses. Long enough for clients to learn the new leaders.
 const NAMED: Duration = Duration::from_secs(5);
 
-/// Since when there is no connection to each. At most one entry for each broker that was ever followed.
+/// The time at which the connection to each leader was lost. Has at most one entry for each broker that was ever followed.
 #[derive(Debug, Default)]
 pub(crate) struct Suspects(watch::Sender<BTreeMap<NodeId, Instant>>);
 
 impl Suspects {
-    /// The connection to a leader ended, and nobody here wanted that, or there comes none. Only the first time counts.
+    /// Records that the connection to a leader broke or could not be opened. Repeated calls keep the first time.
     pub(crate) fn lost(&self, leader: NodeId) {
         self.0.send_modify(|lost| {
             lost.entry(leader).or_insert_with(Instant::now);
         });
     }
 
-    /// The leader answers.
+    /// Records that the leader is reachable again.
     pub(crate) fn found(&self, leader: NodeId) {
         self.0.send_if_modified(|lost| lost.remove(&leader).is_some());
     }
 
-    /// Whether clients are still told of a broker that is fenced.
+    /// Returns true if a fenced broker must still be listed in Metadata responses.
     pub(crate) fn is_named(&self, node: NodeId) -> bool {
         is_named(&self.0.borrow(), node, Instant::now())
     }
 
-    /// Resolves when `quorum` has metadata that clients can rely on. Bounded by time.
+    /// Waits until each unreachable leader is fenced or reachable again, so that clients can rely on the metadata. Has a time
+    /// limit.
     pub(crate) async fn verdict(&self, quorum: &QuorumHandle) {
         let mut lost = self.0.subscribe();
         loop {
@@ -65,7 +66,8 @@ impl Suspects {
     }
 }
 
-/// Until when the fate of those that `image` still counts on is open; `None` where it is not.
+/// Returns the deadline for confirming the unreachable leaders that are still active in `image`, or `None` if there is nothing to
+/// wait for.
 fn end(lost: &BTreeMap<NodeId, Instant>, image: &MetadataImage, now: Instant) -> Option<Instant> {
     let open = lost.iter().filter(|(node, _)| image.broker(**node).is_some_and(BrokerImage::is_active));
     open.map(|(_, since)| *since + PATIENCE).max().filter(|end| *end > now)
@@ -93,30 +95,30 @@ mod tests {
 
     #[test]
     fn the_fate_of_a_leader_is_open_for_a_moment_unless_it_is_known() {
-        let suspects = Suspects::default();
-        let is_open_at = |image: &MetadataImage, now| end(&suspects.0.borrow(), image, now).is_some();
+        let liveness = Suspects::default();
+        let is_open_at = |image: &MetadataImage, now| end(&liveness.0.borrow(), image, now).is_some();
         let is_open = |image: &MetadataImage| is_open_at(image, Instant::now());
         assert!(!is_open(&mk_image(false)));
-        suspects.lost(LEADER);
-        suspects.lost(NodeId(7));
+        liveness.lost(LEADER);
+        liveness.lost(NodeId(7));
         assert!(is_open(&mk_image(false)));
-        assert!(!is_open(&mk_image(true)), "it is fenced");
-        suspects.found(LEADER);
-        assert!(!is_open(&mk_image(false)), "it was reached again");
-        suspects.lost(LEADER);
-        assert!(!is_open_at(&mk_image(false), Instant::now() + PATIENCE), "time is over");
+        assert!(!is_open(&mk_image(true)), "the leader is fenced");
+        liveness.found(LEADER);
+        assert!(!is_open(&mk_image(false)), "the leader is reachable again");
+        liveness.lost(LEADER);
+        assert!(!is_open_at(&mk_image(false), Instant::now() + PATIENCE), "the timeout has expired");
     }
 
     #[test]
     fn a_leader_that_is_gone_stays_named_for_a_while() {
-        let suspects = Suspects::default();
-        let is_named_at = |node, now| is_named(&suspects.0.borrow(), node, now);
-        assert!(!is_named_at(LEADER, Instant::now()));
-        suspects.lost(LEADER);
-        assert!(is_named_at(LEADER, Instant::now()) && !is_named_at(NodeId(7), Instant::now()));
-        assert!(!is_named_at(LEADER, Instant::now() + NAMED));
-        suspects.found(LEADER);
-        assert!(!is_named_at(LEADER, Instant::now()), "it speaks for itself");
+        let liveness = Suspects::default();
+        let is_listed_at = |node, now| is_named(&liveness.0.borrow(), node, now);
+        assert!(!is_listed_at(LEADER, Instant::now()));
+        liveness.lost(LEADER);
+        assert!(is_listed_at(LEADER, Instant::now()) && !is_listed_at(NodeId(7), Instant::now()));
+        assert!(!is_listed_at(LEADER, Instant::now() + NAMED));
+        liveness.found(LEADER);
+        assert!(!is_listed_at(LEADER, Instant::now()), "a reachable leader needs no special listing");
     }
 
     #[test]
@@ -128,8 +130,8 @@ mod tests {
             ..Default::default()
         };
         image.replay(Offset(2), &change.into()).unwrap();
-        let suspects = Suspects::default();
-        suspects.lost(LEADER);
-        assert!(end(&suspects.0.borrow(), &image, Instant::now()).is_none());
+        let liveness = Suspects::default();
+        liveness.lost(LEADER);
+        assert!(end(&liveness.0.borrow(), &image, Instant::now()).is_none());
     }
 }

@@ -1,8 +1,8 @@
-//! Every open connection of the broker: who may be accepted, and who ends when there are too many.
+//! Tracks the broker's open connections. Decides which connections are admitted, and which are closed when there are too many.
 //!
-//! The listeners ask [`Connections::admit`], which waits as `core::quota` says; the [`Slot`] it yields counts the
-//! connection until it is dropped. A connection of the brokers' listener that comes when `max.connections` are there
-//! ends the one of another listener that was idle longest.
+//! Listeners call [`Connections::admit`], which waits as long as `core::quota` requires. The returned [`Slot`] counts the
+//! connection until it is dropped. If an inter-broker connection arrives when `max.connections` is reached, the longest-idle
+//! connection of another listener is closed.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,40 +21,40 @@ use crate::config::Listener;
 /// The connections of the listeners that share limits.
 pub(crate) struct Connections {
     state: Mutex<State>,
-    /// A connection ended, or the limits changed.
+    /// Notified when a connection closes or the limits change.
     room: Notify,
     started: Instant,
 }
 
 struct State {
     counts: quota::Connections,
-    /// In the order in which they came, which decides among those that are equally idle.
+    /// Open connections in order of arrival. The order breaks ties between equally idle connections.
     open: BTreeMap<u64, Arc<Open>>,
     next_id: u64,
 }
 
-/// An open connection as others see it.
+/// The shared state of an open connection.
 struct Open {
     listener: Arc<Listener>,
     ip: IpAddr,
-    /// Milliseconds since the table was made.
+    /// Time of the last activity, in milliseconds since the table was created.
     last_active_ms: AtomicI64,
     in_excess: CancellationToken,
 }
 
-/// A connection that was accepted, until it is dropped.
+/// Counts an admitted connection until it is dropped.
 pub(crate) struct Slot {
     table: Arc<Connections>,
     id: u64,
     open: Arc<Open>,
 }
 
-/// Why a connection is not served.
+/// The reason why a connection is rejected.
 #[derive(Debug)]
 pub(crate) enum Refused {
-    /// The address has as many connections as it may have.
+    /// The address has reached this connection limit.
     TooMany(usize),
-    /// Too many came from the address of late. It is to be closed after a pause.
+    /// The address has exceeded its connection creation rate. Close the connection after this delay.
     TooFast(Duration),
 }
 
@@ -65,7 +65,7 @@ impl Connections {
         Arc::new(Self { state, room: Notify::new(), started: Instant::now() })
     }
 
-    /// Takes over other limits. Connections that are too many now end.
+    /// Applies new limits, and closes the connections that exceed them.
     pub(crate) fn limit(&self, limits: Limits) {
         let mut state = self.lock();
         state.counts.limit(limits);
@@ -74,8 +74,8 @@ impl Connections {
         self.room.notify_waiters();
     }
 
-    /// Waits until the rate and the number of connections allow another, and takes it in. Cancel safe but for the rate,
-    /// which counts it all the same.
+    /// Waits until the rate and connection limits allow another connection, and registers it. Cancel safe, except that a
+    /// cancelled call still counts against the rate.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         listener: &Arc<Listener>,
@@ -89,7 +89,7 @@ impl Connections {
         loop {
             let room = self.room.notified();
             let mut room = std::pin::pin!(room);
-            // Before the look, so that no end is missed between the two.
+            // Register before the check, so that no notification is missed in between.
             room.as_mut().enable();
             if let Some(admitted) = self.try_admit(listener, ip) {
                 return admitted;
@@ -98,7 +98,7 @@ impl Connections {
         }
     }
 
-    /// Counts a connection at the rates; yields how many milliseconds it has to wait.
+    /// Counts a connection against the creation rates. Returns the number of milliseconds that it must wait.
     fn arrive(&self, listener: &str, ip: IpAddr) -> Result<i64, Refused> {
         let (mut state, now) = (self.lock(), self.now());
         let pause = |ms| Refused::TooFast(Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
@@ -137,31 +137,32 @@ impl Connections {
 }
 
 impl State {
-    /// Tells as many connections to end as there are too many; those that were told before count.
+    /// Signals the excess connections to close, longest idle first. Connections that were already signalled count towards the
+    /// excess.
     fn end_excess(&self) {
         let excess = self.counts.excess();
         if excess == 0 {
             return;
         }
-        let told = self.open.values().filter(|open| open.in_excess.is_cancelled()).count();
+        let already_closing = self.open.values().filter(|open| open.in_excess.is_cancelled()).count();
         let may_end = |open: &&Arc<Open>| {
             !open.in_excess.is_cancelled() && !self.counts.is_protected(&open.listener.name)
         };
         let mut idle: Vec<_> = self.open.values().filter(may_end).collect();
         idle.sort_by_key(|open| open.last_active_ms.load(Ordering::Relaxed));
-        for open in idle.into_iter().take(excess.saturating_sub(told)) {
+        for open in idle.into_iter().take(excess.saturating_sub(already_closing)) {
             open.in_excess.cancel();
         }
     }
 }
 
 impl Slot {
-    /// Something came or went over the connection.
+    /// Records activity on the connection.
     pub(crate) fn active(&self) {
         self.open.last_active_ms.store(self.table.now().0, Ordering::Relaxed);
     }
 
-    /// Resolves when the connection has to end in favour of others.
+    /// Completes when the connection must close to make room for others.
     pub(crate) async fn in_excess(&self) {
         self.open.in_excess.cancelled().await;
     }

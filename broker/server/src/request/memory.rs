@@ -1,23 +1,23 @@
-//! Bounds on what requests and responses hold in memory, over all connections.
+//! Limits on the memory that requests and responses hold, across all connections.
 //!
-//! A request is charged for the room it makes as it arrives, never for what it announces, until its response has
-//! left. Requests that have arrived in part would wait for each other once the pool is empty; so one at a time may go
-//! on without it. Together they hold at most the pool and one request of `socket.request.max.bytes`.
+//! A request is charged for the buffer space that it uses as it arrives, never for its declared size. The charge lasts until its
+//! response is sent. Partially received requests would deadlock when the pool is empty, so one request at a time may exceed the
+//! pool. Requests therefore hold at most the pool size plus `socket.request.max.bytes`.
 //!
-//! A response is made before its size is known, so its bound is a soft one: while finished responses hold more than
-//! [`ResponseMemory`] allows, no further request is started. Slices of files cost no memory and are not counted.
+//! The size of a response is known only after it is built, so the response limit is soft. While finished responses hold more than
+//! [`ResponseMemory`] allows, no further request starts. File slices use no memory and are not counted.
 //!
-//! Both tell whether others wait for memory. Then peers that are slow to send or to read are ended sooner.
+//! Both limits report memory pressure. Under pressure, peers that send or read slowly are disconnected sooner.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Bytes that one permit stands for.
+/// Number of bytes that one permit represents.
 const PERMIT_BYTES: usize = 1024;
 
-/// The pool, and the permission to go beyond it.
+/// The memory pool for requests, and a single permit to exceed it.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     pool: Arc<Semaphore>,
@@ -26,7 +26,7 @@ pub(crate) struct RequestMemory {
     waiting: AtomicUsize,
 }
 
-/// What one request holds.
+/// The memory that one request holds.
 #[derive(Debug, Default)]
 pub(crate) struct Grant {
     pool: Option<OwnedSemaphorePermit>,
@@ -41,35 +41,35 @@ impl RequestMemory {
         Self { pool, total, beyond, waiting: AtomicUsize::new(0) }
     }
 
-    /// Whether a request waits for memory that others hold.
+    /// Returns true if a request is waiting for memory.
     pub(crate) fn is_wanted(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Bytes of the pool that are taken.
+    /// Returns the number of pool bytes in use.
     pub(crate) fn held_bytes(&self) -> usize {
         (self.total as usize).saturating_sub(self.pool.available_permits()) * PERMIT_BYTES
     }
 
-    /// Waits until `grant` may grow by `bytes`. Cancel safe.
-    pub(crate) async fn grow(&self, grant: &mut Grant, bytes: usize) {
-        if grant.beyond.is_some() {
+    /// Waits until `request_permit` can grow by `bytes`. Cancel safe.
+    pub(crate) async fn grow(&self, request_permit: &mut Grant, bytes: usize) {
+        if request_permit.beyond.is_some() {
             return;
         }
-        let wanted = permits(bytes);
+        let needed = permits(bytes);
         let _waiting = Waiting::new(&self.waiting);
         // Neither semaphore is ever closed; a request that found one closed would go uncharged.
         tokio::select! {
             biased;
-            permit = self.pool.clone().acquire_many_owned(wanted), if wanted <= self.total => {
-                grant.add(permit.ok());
+            permit = self.pool.clone().acquire_many_owned(needed), if needed <= self.total => {
+                request_permit.add(permit.ok());
             }
-            permit = self.beyond.clone().acquire_owned() => grant.beyond = permit.ok(),
+            permit = self.beyond.clone().acquire_owned() => request_permit.beyond = permit.ok(),
         }
     }
 }
 
-/// Counts itself while it is there.
+/// Keeps the count of waiting requests incremented until it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {
@@ -85,7 +85,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// What finished responses hold until they were sent.
+/// Tracks the memory of finished responses until they are sent.
 #[derive(Debug)]
 pub(crate) struct ResponseMemory {
     used: AtomicUsize,
@@ -93,7 +93,7 @@ pub(crate) struct ResponseMemory {
     freed: Notify,
 }
 
-/// What one response holds; gives it back when it is dropped.
+/// The memory that one response holds. Dropping it releases the memory.
 #[derive(Debug)]
 pub(crate) struct Charge {
     memory: Arc<ResponseMemory>,
@@ -109,22 +109,22 @@ impl ResponseMemory {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Whether no further response should be made.
+    /// Returns true if the limit is reached, so that no further request may start.
     pub(crate) fn is_full(&self) -> bool {
         self.used_bytes() >= self.bytes_max
     }
 
-    /// Counts a response of so many bytes in memory.
+    /// Accounts for a response that holds `bytes` of memory.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         self.used.fetch_add(bytes, Ordering::Relaxed);
         Charge { memory: self.clone(), bytes }
     }
 
-    /// Waits until it is not full. Cancel safe.
+    /// Waits until the usage is below the limit. Cancel safe.
     pub(crate) async fn room(&self) {
         loop {
             let mut freed = std::pin::pin!(self.freed.notified());
-            // Before the look, so that nothing is freed unseen between the two.
+            // Register before the check, so that no notification is missed in between.
             freed.as_mut().enable();
             if !self.is_full() {
                 return;
@@ -212,12 +212,12 @@ mod tests {
     fn grants_return_what_they_took() {
         let memory = RequestMemory::new(4 * PERMIT_BYTES);
         for _ in 0..3 {
-            let mut grant = Grant::default();
+            let mut request_permit = Grant::default();
             for _ in 0..4 {
-                assert!(memory.grow(&mut grant, PERMIT_BYTES).now_or_never().is_some());
+                assert!(memory.grow(&mut request_permit, PERMIT_BYTES).now_or_never().is_some());
             }
             assert_eq!(memory.pool.available_permits(), 0);
-            assert!(grant.beyond.is_none());
+            assert!(request_permit.beyond.is_none());
         }
         assert_eq!(memory.pool.available_permits(), 4);
     }

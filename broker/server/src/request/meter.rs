@@ -1,7 +1,7 @@
-//! What a connection has cost in time, and until when nothing is read from it.
+//! Measures the processing time of a connection, and stores the time until which it is muted.
 //!
-//! The task of a connection reads, handles and writes for one client: what its polls take is what the client uses of a
-//! processor. Each answer charges what has gathered by then.
+//! A connection's task reads, handles and writes for one client, so the duration of its polls is the client's CPU usage. Each
+//! response charges the time that has accumulated since the previous charge.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time;
 
-/// The meter of a connection; clones share it.
+/// The meter of a connection. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Meter(Arc<Shared>);
 
@@ -22,9 +22,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Time of polls that nobody has charged yet, but for the one that goes on.
+    /// Poll time that has not been charged yet, excluding the current poll.
     spent: Duration,
-    /// When the poll that goes on began, or was charged.
+    /// The time when the current poll started or was last charged.
     since: Option<Instant>,
     muted_until: Option<time::Instant>,
 }
@@ -51,14 +51,14 @@ impl Meter {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the task of the connection, and measures its polls as long as `is_wanted`.
+    /// Runs the connection's task, and measures its polls while `is_enabled` returns true.
     pub(crate) async fn run<F: Future>(
         &self,
-        is_wanted: impl Fn() -> bool,
+        is_enabled: impl Fn() -> bool,
         mut task: Pin<&mut F>,
     ) -> F::Output {
         let poll = std::future::poll_fn(|context| {
-            let is_measured = is_wanted();
+            let is_measured = is_enabled();
             if is_measured {
                 self.state().since = Some(Instant::now());
             }
@@ -71,18 +71,18 @@ impl Meter {
         poll.await
     }
 
-    /// The time that was not charged yet.
+    /// Returns the time that has not been charged yet, and resets it.
     pub(crate) fn charge(&self) -> Duration {
         self.state().charge(Instant::now())
     }
 
-    /// Nothing more is to be read for so long.
+    /// Mutes the connection for at least `pause`.
     pub(crate) fn mute(&self, pause: Duration) {
         self.state().mute(time::Instant::now().checked_add(pause));
         self.0.is_muted.store(true, Ordering::Relaxed);
     }
 
-    /// Until when nothing is read, if that lies ahead.
+    /// Returns the time until which the connection is muted, or `None` if it is not muted.
     pub(crate) fn muted_until(&self) -> Option<time::Instant> {
         if !self.0.is_muted.load(Ordering::Relaxed) {
             return None;
@@ -94,7 +94,7 @@ impl Meter {
         until
     }
 
-    /// The client may go on.
+    /// Lets the connection read again.
     pub(crate) fn unmute(&self) {
         self.state().muted_until = None;
         self.0.is_muted.store(false, Ordering::Relaxed);
@@ -133,14 +133,14 @@ mod tests {
     #[tokio::test]
     async fn task_is_measured_only_where_that_is_wanted() {
         let meter = Meter::default();
-        for is_wanted in [false, true] {
+        for is_enabled in [false, true] {
             meter
                 .run(
-                    || is_wanted,
-                    std::pin::pin!(async { assert_eq!(meter.state().since.is_some(), is_wanted) }),
+                    || is_enabled,
+                    std::pin::pin!(async { assert_eq!(meter.state().since.is_some(), is_enabled) }),
                 )
                 .await;
-            assert_eq!(meter.charge().is_zero(), !is_wanted);
+            assert_eq!(meter.charge().is_zero(), !is_enabled);
         }
     }
 }

@@ -1,47 +1,47 @@
-//! What becomes of a request that would be refused ahead of its turn.
+//! Keeps pipelined requests in order when one of them would be rejected early.
 //!
-//! Requests are started while others before them are unanswered. What stands against one may be over when its turn comes;
-//! told so late, its client has sent more behind it, which would be taken then: out of order. Apache Kafka looks at a
-//! request when those before it are answered. So does, here, whoever would refuse one: it waits for the turn of the request,
-//! and looks again; nothing behind it is started meanwhile.
+//! A request starts while earlier requests of its connection are still pending. If it is rejected at that point, the cause may be
+//! gone by the time the rejection is sent. The client's later requests would then be accepted, out of order. Apache Kafka avoids
+//! this by processing a request only after the earlier ones have completed. Here, a handler that would reject a request waits for
+//! the earlier requests and then checks again. No later request starts in the meantime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether a request was started ahead of its turn.
+/// The position of a request in its connection's pipeline at the time it started.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Turn {
-    /// All before it are answered.
+    /// All earlier requests have completed.
     #[default]
     Come,
-    /// Not all are. It says here that it waits for that.
+    /// Earlier requests are still pending. The handler sets the flag while it waits for them.
     Ahead(Arc<AtomicBool>),
 }
 
 impl Turn {
-    /// Waits until all before it are answered. To be asked in the first poll of a handler. Yields whether that was to wait
-    /// for.
+    /// Waits until all earlier requests have completed. Returns true if it had to wait. Must be called in the first poll of a
+    /// handler.
     pub(crate) async fn comes(&self) -> bool {
         let Self::Ahead(is_awaited) = self else { return false };
         is_awaited.store(true, Ordering::Relaxed);
-        // After its first poll a handler is polled only once it is the first.
+        // After its first poll, a handler is polled again only when it is at the front of the queue.
         futures::pending!();
         is_awaited.store(false, Ordering::Relaxed);
         true
     }
 }
 
-/// The turns of a connection.
+/// The request pipeline of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Turns(Arc<AtomicBool>);
 
 impl Turns {
-    /// Of the next request.
+    /// Returns the position of the next request.
     pub(crate) fn next(&self, is_first: bool) -> Turn {
         if is_first { Turn::Come } else { Turn::Ahead(self.0.clone()) }
     }
 
-    /// The request that was started last waits for its turn.
+    /// Returns true if the most recently started request is waiting for the earlier ones.
     pub(crate) fn is_awaited(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }

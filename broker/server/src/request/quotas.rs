@@ -1,16 +1,16 @@
-//! Quotas of clients: what this broker lets each of them use, and how long it holds them back (KIP-13, KIP-124, KIP-219).
+//! Client quotas: limits each client's usage of this broker and computes its throttle time (KIP-13, KIP-124, KIP-219).
 //!
-//! A client is answered at once, with the time that it has to wait; so long nothing is read from its connection. Where nobody has
-//! a quota, a request costs a look at one flag for each kind.
+//! The response is sent immediately and contains the throttle time. The connection is muted for that time. If no quota is
+//! configured, a request costs only one flag check per quota type.
 //!
-//! | quota | counted | above it |
+//! | quota | measured value | effect when exceeded |
 //! |---|---|---|
-//! | `producer_byte_rate` | Produce requests | the connection is muted after the answer |
-//! | `consumer_byte_rate` | fetched records | the answer is empty, and the connection muted |
-//! | `request_percentage` | time of the connection's polls | it is muted for one window at most |
-//! | `controller_mutation_rate` | by the active controller | it is muted for as long as the controller says |
+//! | `producer_byte_rate` | bytes of Produce requests | the connection is muted after the response |
+//! | `consumer_byte_rate` | bytes of fetched records | the response is empty and the connection is muted |
+//! | `request_percentage` | time of the connection's polls | the connection is muted for at most one window |
+//! | `controller_mutation_rate` | counted by the active controller | the connection is muted for the controller's throttle time |
 //!
-//! This process itself, other nodes and logins are exempt.
+//! Requests from this process, requests from other nodes, and authentication requests are exempt.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -27,20 +27,20 @@ use tokio::sync::watch;
 use crate::request::RequestContext;
 use crate::request::session::Expects;
 
-/// Nanoseconds of one percent of a second.
+/// One percent of a second, in nanoseconds.
 const NS_PER_PERCENT: f64 = 1e7;
 
-/// The quotas of every kind, and what clients have used of them.
+/// The quotas of all types, and the clients' usage.
 pub(crate) struct Quotas {
     produced: Quota,
     fetched: Quota,
     time: Quota,
-    /// The controller counts what is used; pauses are counted here.
+    /// The controller counts the usage. Only the throttle times are counted here.
     mutations: Quota,
     current: watch::Sender<ClientQuotas>,
 }
 
-/// One kind of them.
+/// The limits and the usage of one quota type.
 pub(crate) struct Quota {
     kind: Kind,
     is_set: AtomicBool,
@@ -57,18 +57,18 @@ impl Quotas {
         let window_ms = i64::from(properties.int(&server::QUOTA_WINDOW_SIZE_SECONDS)).saturating_mul(1000);
         let burst_ms = (windows - 1).saturating_mul(window_ms);
         let quota = |kind, pause_ms_max| Quota::new(kind, burst_ms, pause_ms_max);
-        // The field of an answer holds no more.
-        let any = i64::from(i32::MAX);
+        // The throttle time field of a response is an `i32`.
+        let field_max = i64::from(i32::MAX);
         Self {
-            produced: quota(Kind::Produced, any),
-            fetched: quota(Kind::Fetched, any),
-            time: quota(Kind::Time, window_ms.min(any)),
-            mutations: quota(Kind::Mutations, any),
+            produced: quota(Kind::Produced, field_max),
+            fetched: quota(Kind::Fetched, field_max),
+            time: quota(Kind::Time, window_ms.min(field_max)),
+            mutations: quota(Kind::Mutations, field_max),
             current: watch::Sender::default(),
         }
     }
 
-    /// Takes over the quotas of `image`.
+    /// Applies the quotas of `image` if they have changed.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) {
         if delta.quotas_changed {
             self.all().iter().for_each(|quota| quota.set(image.quotas()));
@@ -76,71 +76,72 @@ impl Quotas {
         }
     }
 
-    /// Sees every change.
+    /// Returns a receiver that is notified of every quota change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<ClientQuotas> {
         self.current.subscribe()
     }
 
-    /// Every kind.
+    /// Returns the quotas of all types.
     pub(crate) fn all(&self) -> [&Quota; 4] {
         [&self.produced, &self.fetched, &self.time, &self.mutations]
     }
 
-    /// Whether the time of requests is limited.
+    /// Returns true if any `request_percentage` quota is set.
     pub(crate) fn limit_time(&self) -> bool {
         self.time.is_set.load(Ordering::Relaxed)
     }
 
-    /// The most bytes that one fetch may yield: more could never be had at once.
+    /// Returns the maximum size of one fetch. A larger fetch could never fit into the client's quota.
     pub(crate) fn fetch_bytes_max(&self, context: &RequestContext) -> usize {
         self.fetched.find(context).map_or(usize::MAX, |(_, limit)| limit.room() as usize)
     }
 
-    /// A client has fetched records, and is to have them.
+    /// Charges fetched records to the client's quota if they fit into it.
     ///
     /// # Errors
-    /// The milliseconds after which it may ask again.
+    /// Returns the throttle time in milliseconds if the records do not fit.
     pub(crate) fn fetched(&self, context: &RequestContext, bytes: usize) -> Result<(), i32> {
-        let Some((payer, limit)) = self.fetched.find(context).filter(|_| bytes > 0) else { return Ok(()) };
-        let taken = self.fetched.charge(payer, |now, account| {
-            let taken = account.bucket.take_if_room(now, bytes as f64, limit);
-            match taken {
+        let Some((quota_key, limit)) = self.fetched.find(context).filter(|_| bytes > 0) else { return Ok(()) };
+        let result = self.fetched.charge(quota_key, |now, account| {
+            let result = account.bucket.take_if_room(now, bytes as f64, limit);
+            match result {
                 Ok(()) => account.total += bytes as f64,
                 Err(pause_ms) => account.paused(pause_ms),
             }
-            taken
+            result
         });
-        taken.map_err(milliseconds)
+        result.map_err(milliseconds)
     }
 
-    /// Charges the records of a ShareFetch, which are sent in any case: the member holds them. Returns the pause.
+    /// Charges the records of a ShareFetch and returns the throttle time. The records are always sent, because the member has
+    /// already acquired them.
     pub(crate) fn acquired(&self, context: &RequestContext, bytes: usize) -> i32 {
         self.fetched.take(context, bytes as f64)
     }
 
-    /// Charges the time of a request, and its bytes if it was a Produce. `answer` is the field of the answer that says how long
-    /// to wait, in which a handler or the controller may have said so before. Mutes the connection for the longest of them.
+    /// Charges a request's processing time, and its bytes if it is a Produce. `throttle_time_ms` is the field of the response,
+    /// which a handler or the controller may already have set. Mutes the connection for the longest of these throttle times.
     pub(crate) fn throttle(
         &self,
         context: &RequestContext,
         produced_bytes: Option<usize>,
-        answer: Option<&mut i32>,
+        field: Option<&mut i32>,
     ) {
         let produced = produced_bytes.map_or(0, |bytes| self.produced.take(context, bytes as f64));
-        // A Produce without an answer is not held back for its time, as in Kafka.
-        let time = if answer.is_some() { self.charge_time(context) } else { 0 };
-        let told = answer.as_deref().copied().unwrap_or(0);
-        let pause_ms = produced.max(time).max(told);
+        // As in Kafka, a Produce without a response is not throttled for its processing time.
+        let time = if field.is_some() { self.charge_time(context) } else { 0 };
+        let already_set = field.as_deref().copied().unwrap_or(0);
+        let pause_ms = produced.max(time).max(already_set);
         if pause_ms <= 0 {
             return;
         }
-        if let Some(answer) = answer {
-            *answer = pause_ms;
+        if let Some(field) = field {
+            *field = pause_ms;
         }
         context.meter.mute(Duration::from_millis(u64::try_from(pause_ms).unwrap_or(0)));
     }
 
-    /// Nobody pays for the time of a request.
+    /// Discards the processing time of a request that is exempt from quotas.
     pub(crate) fn exempt(&self, context: &RequestContext) {
         if self.limit_time() {
             context.meter.charge();
@@ -152,16 +153,16 @@ impl Quotas {
             return 0;
         }
         match context.meter.charge() {
-            // What comes in an envelope was measured by the broker that sent it.
+            // The forwarding broker has already measured a request that arrives in an Envelope.
             Duration::ZERO => 0,
             time => self.time.take(context, time.as_nanos() as f64 / NS_PER_PERCENT),
         }
     }
 
-    /// The controller holds a client back.
+    /// Records a throttle time that the controller imposed on a client.
     pub(crate) fn mutations_paused(&self, context: &RequestContext, pause_ms: i32) {
-        if let Some((payer, limit)) = self.mutations.find(context).filter(|_| pause_ms > 0) {
-            self.mutations.charge(payer, |now, account| {
+        if let Some((quota_key, limit)) = self.mutations.find(context).filter(|_| pause_ms > 0) {
+            self.mutations.charge(quota_key, |now, account| {
                 account.bucket.take(now, 0.0, limit);
                 account.paused(i64::from(pause_ms));
             });
@@ -189,20 +190,20 @@ impl Quota {
         self.is_set.store(is_set, Ordering::Relaxed);
     }
 
-    /// Who pays for a request, and what is allowed.
+    /// Returns the quota key and the limit that apply to a request.
     fn find(&self, context: &RequestContext) -> Option<(Payer, Limit)> {
         if !self.is_set.load(Ordering::Relaxed) || context.session.is_own() {
             return None;
         }
-        let (rate, payer) = self.limits.load().of(&context.principal.name, &context.client_id)?;
+        let (rate, quota_key) = self.limits.load().of(&context.principal.name, &context.client_id)?;
         let Self { burst_ms, pause_ms_max, .. } = *self;
-        Some((payer, Limit { rate, burst_ms, pause_ms_max }))
+        Some((quota_key, Limit { rate, burst_ms, pause_ms_max }))
     }
 
-    /// Counts what was used; yields the pause in milliseconds.
+    /// Records usage and returns the throttle time in milliseconds.
     fn take(&self, context: &RequestContext, amount: f64) -> i32 {
-        let Some((payer, limit)) = self.find(context) else { return 0 };
-        milliseconds(self.charge(payer, |now, account| {
+        let Some((quota_key, limit)) = self.find(context) else { return 0 };
+        milliseconds(self.charge(quota_key, |now, account| {
             let pause_ms = account.bucket.take(now, amount, limit);
             account.total += amount;
             account.paused(pause_ms);
@@ -210,21 +211,21 @@ impl Quota {
         }))
     }
 
-    fn charge<T>(&self, payer: Payer, charge: impl FnOnce(Timestamp, &mut Account) -> T) -> T {
+    fn charge<T>(&self, quota_key: Payer, charge: impl FnOnce(Timestamp, &mut Account) -> T) -> T {
         let now = Timestamp(i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX));
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
-        charge(now, accounts.of(now, payer, Payer::to_owned))
+        charge(now, accounts.of(now, quota_key, Payer::to_owned))
     }
 
-    /// The key of this quota.
+    /// Returns the config key of this quota type.
     pub(crate) fn key(&self) -> &'static str {
         self.kind.key()
     }
 
-    /// What clients with such a quota have used, and their pauses.
+    /// Returns the usage and the throttle times of all clients that have this quota.
     pub(crate) fn accounts(&self) -> Vec<(Payer, Account)> {
         let accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
-        accounts.iter().map(|(payer, account)| (payer.clone(), *account)).collect()
+        accounts.iter().map(|(quota_key, account)| (quota_key.clone(), *account)).collect()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Who speaks on a connection, and until when.
+//! The authentication state of a connection: its principal, the SASL exchange and the expiry time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -12,21 +12,21 @@ use tokio::time::Instant;
 
 use crate::security::{Accounts, Exchange, Failed, Logins, Step};
 
-/// The shortest time between two logins on one connection.
+/// Minimum time between two authentications on one connection.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a connection has shown of its client; clones share it.
+/// The authentication state of a connection. Clones share the state.
 #[derive(Debug, Clone)]
 pub(crate) struct Session {
     state: Arc<Mutex<State>>,
     asker: Asker,
 }
 
-/// From whom requests come.
+/// The source of a session's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asker {
     Client,
-    /// A client, through another broker.
+    /// A client whose requests another broker forwards.
     Forwarded,
     /// This process.
     Own,
@@ -35,19 +35,19 @@ enum Asker {
 #[derive(Debug)]
 struct State {
     principal: Arc<Principal>,
-    /// When what was shown expires.
+    /// The time when the client's credentials expire.
     ends_at: Option<Instant>,
     login: Login,
 }
 
-/// Where the login of a connection stands.
+/// The progress of SASL authentication on a connection.
 #[derive(Debug)]
 enum Login {
-    /// Nobody asks for one.
+    /// The listener does not use SASL.
     Unneeded,
-    /// The client has yet to begin.
+    /// The client has not sent a SaslHandshake yet.
     Awaited,
-    /// Messages go back and forth. `former` is the mechanism of the login that is renewed.
+    /// The SASL exchange is in progress. During re-authentication, `previous` is the mechanism of the earlier authentication.
     Running {
         exchange: Exchange,
         is_raw: bool,
@@ -57,37 +57,37 @@ enum Login {
         mechanism: Mechanism,
         at: Instant,
     },
-    /// The connection ends once the client has been told.
+    /// Authentication failed. The connection is closed after the error response.
     Refused(String),
 }
 
-/// What may come next on a connection.
+/// The type of frame that a connection accepts next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expects {
-    /// Any request.
+    /// Any request is allowed.
     Requests,
-    /// Requests of a login.
+    /// Only authentication requests are allowed.
     Login,
-    /// A message of a mechanism without any header, as after version 0 of SaslHandshake.
+    /// The next frame is a raw SASL token without a request header. This follows version 0 of SaslHandshake.
     Message,
 }
 
 impl Session {
-    /// A client that has shown nothing, and need not.
+    /// Creates the session of a client that does not need to authenticate.
     pub(crate) fn anonymous() -> Self {
         Self::of(Principal::anonymous().clone(), None)
     }
 
-    pub(crate) fn of(principal: Principal, ends_at: Option<Instant>) -> Self {
-        Self::with(principal, ends_at, Login::Unneeded)
+    pub(crate) fn of(principal: Principal, expires_at: Option<Instant>) -> Self {
+        Self::with(principal, expires_at, Login::Unneeded)
     }
 
-    /// This process, which may ask itself everything.
+    /// Creates the session for requests that this process sends to itself. They are always authorized.
     pub(crate) fn own() -> Self {
         Self { asker: Asker::Own, ..Self::anonymous() }
     }
 
-    /// A client of another broker, which forwards a request.
+    /// Creates the session for a request that another broker forwarded for a client.
     pub(crate) fn forwarded(principal: Principal) -> Self {
         Self { asker: Asker::Forwarded, ..Self::of(principal, None) }
     }
@@ -96,18 +96,18 @@ impl Session {
         self.asker == Asker::Own
     }
 
-    /// Whether a client is connected to this process, or another node.
+    /// Returns true if the peer is connected directly to this process. The peer can be a client or another node.
     pub(crate) fn is_of_client(&self) -> bool {
         self.asker == Asker::Client
     }
 
-    /// A client that has to log in.
+    /// Creates the session of a client that must authenticate with SASL.
     pub(crate) fn to_log_in() -> Self {
         Self::with(Principal::anonymous().clone(), None, Login::Awaited)
     }
 
-    fn with(principal: Principal, ends_at: Option<Instant>, login: Login) -> Self {
-        let state = State { principal: Arc::new(principal), ends_at, login };
+    fn with(principal: Principal, expires_at: Option<Instant>, sasl: Login) -> Self {
+        let state = State { principal: Arc::new(principal), ends_at: expires_at, login: sasl };
         Self { state: Arc::new(Mutex::new(state)), asker: Asker::Client }
     }
 
@@ -119,7 +119,7 @@ impl Session {
         self.state().principal.clone()
     }
 
-    /// Whether what the client has shown has expired.
+    /// Returns true if the client's credentials have expired.
     pub(crate) fn is_over(&self) -> bool {
         self.state().ends_at.is_some_and(|end| end <= Instant::now())
     }
@@ -132,7 +132,7 @@ impl Session {
         }
     }
 
-    /// Why the client cannot log in, where it leaves before it has been told.
+    /// Returns the reason why the ongoing exchange will fail. Used if the client disconnects before the final error.
     pub(crate) fn complaint(&self) -> Option<String> {
         match &self.state().login {
             Login::Running { exchange, .. } => exchange.refusal().map(str::to_owned),
@@ -140,7 +140,7 @@ impl Session {
         }
     }
 
-    /// Why the connection has to end, if it has.
+    /// Returns the reason if authentication has failed and the connection must be closed.
     pub(crate) fn refusal(&self) -> Option<String> {
         match &self.state().login {
             Login::Refused(reason) => Some(reason.clone()),
@@ -148,24 +148,24 @@ impl Session {
         }
     }
 
-    /// Begins a login, or renews the one that there is.
-    pub(crate) fn begin(&self, name: &str, is_raw: bool, logins: &Logins) -> Result<(), ErrorCode> {
+    /// Starts authentication or re-authentication with the mechanism `name`.
+    pub(crate) fn begin(&self, name: &str, is_raw: bool, sasl: &Logins) -> Result<(), ErrorCode> {
         let mut state = self.state();
-        let former = match &state.login {
+        let previous = match &state.login {
             Login::Awaited => None,
             Login::Done { mechanism, at } if at.elapsed() >= LOGIN_INTERVAL => Some(*mechanism),
             _ => return Err(ErrorCode::IllegalSaslState),
         };
-        let Some(mechanism) = logins.mechanisms().find(|known| known.name() == name) else {
+        let Some(mechanism) = sasl.mechanisms().find(|known| known.name() == name) else {
             state.login =
-                Login::Refused(format!("the client asks for {name}, which this listener does not offer"));
+                Login::Refused(format!("the client requested the SASL mechanism {name}, which is not enabled on this listener"));
             return Err(ErrorCode::UnsupportedSaslMechanism);
         };
-        state.login = Login::Running { exchange: Exchange::Begun(mechanism), is_raw, former };
+        state.login = Login::Running { exchange: Exchange::Begun(mechanism), is_raw, former: previous };
         Ok(())
     }
 
-    /// The delegation token by which the client tries to log in with `message`.
+    /// Returns the delegation token with which `message` tries to authenticate.
     pub(crate) fn claimed_token(&self, message: &[u8]) -> Option<(Hash, String)> {
         match &self.state().login {
             Login::Running { exchange, .. } => exchange.claimed_token(message),
@@ -173,7 +173,7 @@ impl Session {
         }
     }
 
-    /// The user as whom the client tries to log in with `message`.
+    /// Returns the user name with which `message` tries to authenticate.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
         match &self.state().login {
             Login::Running { exchange, .. } => exchange.claimed_user(message),
@@ -181,39 +181,39 @@ impl Session {
         }
     }
 
-    /// Takes a message of the login; yields the answer, and how long the login holds once it is done.
+    /// Processes a SASL message. Returns the reply, and the session lifetime once authentication is complete.
     pub(crate) fn take(
         &self,
         message: &[u8],
-        logins: &Logins,
+        sasl: &Logins,
         accounts: Accounts<'_>,
     ) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
         let mut state = self.state();
-        let login = std::mem::replace(&mut state.login, Login::Unneeded);
-        let Login::Running { exchange, is_raw, former } = login else {
-            state.login = login;
+        let sasl_state = std::mem::replace(&mut state.login, Login::Unneeded);
+        let Login::Running { exchange, is_raw, former: previous } = sasl_state else {
+            state.login = sasl_state;
             let reason = "SaslAuthenticate request received after successful authentication".to_owned();
             return Err((ErrorCode::IllegalSaslState, reason));
         };
         let mechanism = exchange.mechanism();
-        let step = match former {
-            Some(former) if former != mechanism => Err(Failed::from(format!(
+        let step = match previous {
+            Some(previous) if previous != mechanism => Err(Failed::from(format!(
                 "SASL mechanism '{}' requested by client is not supported for re-authentication of mechanism '{}'",
                 mechanism.name(),
-                former.name()
+                previous.name()
             ))),
-            _ => exchange.take(message, logins, accounts),
+            _ => exchange.take(message, sasl, accounts),
         };
-        let refused = match step {
-            Ok(Step::Challenge(answer, exchange)) => {
-                state.login = Login::Running { exchange, is_raw, former };
-                return Ok((answer, None));
+        let failure = match step {
+            Ok(Step::Challenge(reply, exchange)) => {
+                state.login = Login::Running { exchange, is_raw, former: previous };
+                return Ok((reply, None));
             }
             Ok(Step::Done { message, principal, expires_at }) => {
-                if former.is_none() || principal.is_same_user(&state.principal) {
+                if previous.is_none() || principal.is_same_user(&state.principal) {
                     let rest =
                         expires_at.map(|end| end.duration_since(SystemTime::now()).unwrap_or_default());
-                    let lifetime = rest.into_iter().chain(logins.lifetime(mechanism)).min();
+                    let lifetime = rest.into_iter().chain(sasl.lifetime(mechanism)).min();
                     let now = Instant::now();
                     state.login = Login::Done { mechanism, at: now };
                     state.ends_at = lifetime.and_then(|lifetime| now.checked_add(lifetime));
@@ -228,7 +228,7 @@ impl Session {
             }
             Err(failed) => failed,
         };
-        state.login = Login::Refused(refused.reason);
-        Err((ErrorCode::SaslAuthenticationFailed, refused.told))
+        state.login = Login::Refused(failure.reason);
+        Err((ErrorCode::SaslAuthenticationFailed, failure.told))
     }
 }

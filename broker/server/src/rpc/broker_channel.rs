@@ -1,8 +1,8 @@
-//! The way to other brokers: what coordinators and leaders ask of each other goes through here.
+//! Channel for the requests that coordinators and partition leaders send to other brokers.
 //!
-//! A channel has one connection to each broker's inter-broker listener. Responses arrive in order, so requests that can wait
-//! for long need their own channel. Requests to this broker call its handlers directly. A channel never retries: callers
-//! decide what a lost response means.
+//! A channel has one connection to each broker's inter-broker listener. Responses arrive in order, so long-running requests need
+//! their own channel. Requests to this broker call its handlers directly. A channel never retries; the caller decides how to
+//! handle a lost response.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,9 +17,9 @@ use crate::config::dialer;
 use crate::quorum::QuorumHandle;
 use crate::request::Own;
 
-/// Longest wait for a name, a connection and its versions together.
+/// Timeout for name resolution, connecting and the ApiVersions exchange together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Requests that may wait for their answers on one connection; what the other end takes.
+/// Maximum number of in-flight requests on one connection. Matches the limit of the receiving side.
 const IN_FLIGHT_MAX: usize = 64;
 
 /// Connections to brokers.
@@ -28,13 +28,13 @@ pub(crate) struct BrokerChannel {
     own: Own,
     quorum: QuorumHandle,
     dialer: Dialer,
-    /// The listener among brokers.
+    /// The name of the inter-broker listener.
     listener: String,
     connections: Mutex<HashMap<NodeId, Connection>>,
 }
 
 impl BrokerChannel {
-    pub(crate) fn new(own: Own, quorum: QuorumHandle, config: &Config) -> Self {
+    pub(crate) fn new(local: Own, quorum: QuorumHandle, config: &Config) -> Self {
         let timeout_ms = config.properties.int(&server::REQUEST_TIMEOUT_MS);
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
@@ -45,7 +45,7 @@ impl BrokerChannel {
         };
         Self {
             node_id: config.node_id,
-            own,
+            own: local,
             quorum,
             dialer: dialer::dialer(config, &config.inter_broker_listener(), options),
             listener: config.inter_broker_listener(),
@@ -53,7 +53,7 @@ impl BrokerChannel {
         }
     }
 
-    /// Asks the broker `to`, once.
+    /// Sends a request to the broker `to`, without retries.
     pub(crate) async fn send<R: Request>(&self, to: NodeId, request: &R) -> Result<R::Response, ClientError> {
         if to == self.node_id {
             return self.own.ask(self.dialer.options().client_id.clone(), request).await;
@@ -61,14 +61,14 @@ impl BrokerChannel {
         let image = self.quorum.image();
         let endpoint = image.broker(to).and_then(|known| known.endpoint(&self.listener));
         let Some(address) = endpoint.map(|endpoint| address(&endpoint.host, endpoint.port)) else {
-            let reason = format!("the metadata has no listener {} of it", self.listener);
+            let reason = format!("the broker has no listener {} in the metadata", self.listener);
             return Err(ClientError::Dial { address: format!("broker {to}"), reason });
         };
         drop(image);
         self.connection(to, &address).await?.send(request).await
     }
 
-    /// The open connection to a broker, or a new one.
+    /// Returns the open connection to a broker, or opens a new one.
     async fn connection(&self, to: NodeId, address: &str) -> Result<Connection, ClientError> {
         let open = self.connections.lock().unwrap_or_else(PoisonError::into_inner).get(&to).cloned();
         if let Some(open) = open.filter(|open| open.address() == address && !open.is_closed()) {

@@ -1,13 +1,14 @@
-//! The way to the active controller, wherever it is: what a broker itself asks of it goes through here.
+//! Channel for this broker's requests to the active controller.
 //!
-//! The handler of this process is called where the local controller is active, the same one that serves the wire;
-//! elsewhere the request goes to the leader's controller listener. The name is resolved anew with every dial, since
-//! addresses of pods change. NOT_CONTROLLER, a refused dial and a lost connection are tried again, at once when
-//! another leader is known and else after a pause, until the caller's patience ends; a request may then have been
-//! carried out all the same, or twice, as with Apache Kafka's `NodeToControllerRequestThread`.
+//! If the local controller is active, the request goes directly to the same handler that serves network requests. Otherwise it
+//! goes to the leader's controller listener. The host name is resolved on every connection attempt, because pod addresses change.
 //!
-//! A channel has one connection, on which answers come in order: who must not wait behind the requests of others takes
-//! a [`ControllerChannel::lane`] of its own.
+//! NOT_CONTROLLER, a refused connection and a lost connection are retried until the caller's timeout expires: immediately if a
+//! new leader is known, otherwise after a pause. A request may therefore be executed despite an error, or executed twice, as with
+//! Apache Kafka's `NodeToControllerRequestThread`.
+//!
+//! A channel has one connection, and responses arrive in order. A caller that must not wait behind other requests creates a
+//! separate connection with [`ControllerChannel::lane`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,18 +34,18 @@ use crate::config::dialer;
 use crate::quorum::QuorumLeader;
 use crate::request::Own;
 
-/// How long a request looks for a controller that answers it, unless its caller says something else.
+/// Default time limit for getting a response from the active controller, including retries.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Pause before the same leader is asked again.
+/// Pause before a retry with the same leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Longest wait for a name, a connection and its versions together.
+/// Timeout for name resolution, connecting and the ApiVersions exchange together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Requests that may wait for their answers on one connection; what the other end takes.
+/// Maximum number of in-flight requests on one connection. Matches the limit of the receiving side.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// A request for the active controller whose answer says as a whole if there is none.
+/// A request for the active controller. Its response has a top-level error code that can report NOT_CONTROLLER.
 pub(crate) trait ToController: Request<Response: Send> + Send + Sync {
-    /// The error of the answer as a whole.
+    /// Returns the top-level error code of the response.
     fn error_code(response: &Self::Response) -> i16;
 }
 
@@ -68,14 +69,14 @@ to_controller! {
     EnvelopeRequest;
 }
 
-/// The first topic stands for all: a controller that is not active refuses every one.
+/// Uses the error of the first topic, because an inactive controller rejects all topics with the same error.
 impl ToController for CreateTopicsRequest {
     fn error_code(response: &Self::Response) -> i16 {
         response.topics.first().map_or(0, |topic| topic.error_code)
     }
 }
 
-/// The way to the active controller; clones share a connection.
+/// Channel to the active controller. Clones share one connection.
 #[derive(Clone)]
 pub(crate) struct ControllerChannel {
     own: Own,
@@ -85,8 +86,8 @@ pub(crate) struct ControllerChannel {
 }
 
 impl ControllerChannel {
-    /// A channel that follows `leader`, which may be here: `own`.
-    pub(crate) fn new(own: Own, leader: watch::Receiver<QuorumLeader>, config: &Config) -> Self {
+    /// Creates a channel that follows `leader`. `local` handles the requests while this node is the active controller.
+    pub(crate) fn new(local: Own, leader: watch::Receiver<QuorumLeader>, config: &Config) -> Self {
         let timeout_ms = config.properties.int(&quorum::CONTROLLER_SOCKET_TIMEOUT_MS);
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
@@ -96,47 +97,48 @@ impl ControllerChannel {
             ..Options::default()
         };
         let dialer = Arc::new(dialer::dialer(config, &config.controller_listener_name(), options));
-        Self { own, dialer, leader, connection: Arc::default() }
+        Self { own: local, dialer, leader, connection: Arc::default() }
     }
 
-    /// Asks the active controller, as [`ControllerChannel::send`] does, on a connection of its own.
+    /// Returns a function that sends requests like [`ControllerChannel::send`], on a separate connection.
     pub(crate) fn asker<R: ToController + 'static>(
         &self,
     ) -> impl Fn(R) -> BoxFuture<'static, Result<R::Response, ClientError>> + use<R> {
-        let lane = self.lane();
+        let channel = self.lane();
         move |request| {
-            let lane = lane.clone();
-            async move { lane.send(&request).await }.boxed()
+            let channel = channel.clone();
+            async move { channel.send(&request).await }.boxed()
         }
     }
 
-    /// The same way on a connection of its own.
+    /// Returns a channel to the same controller with a separate connection.
     pub(crate) fn lane(&self) -> Self {
         Self { connection: Arc::default(), ..self.clone() }
     }
 
-    /// Asks the active controller. An error means that none answered in time, or that it does not know the request.
+    /// Sends a request to the active controller. Fails if no controller responds in time or the controller does not support the
+    /// request.
     pub(crate) async fn send<R: ToController>(&self, request: &R) -> Result<R::Response, ClientError> {
         self.send_within(request, PATIENCE).await
     }
 
-    /// The same with a patience of the caller's.
+    /// Like `send`, with a custom timeout.
     pub(crate) async fn send_within<R: ToController>(
         &self,
         request: &R,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let mut leader = self.leader.clone();
-        let mut failure = nobody(patience);
+        let mut failure = nobody(timeout);
         loop {
-            let asked = leader.borrow_and_update().clone();
-            let answer = tokio::select! {
+            let target = leader.borrow_and_update().clone();
+            let result = tokio::select! {
                 biased;
-                answer = timeout_at(deadline, self.attempt(&asked, request)) => answer,
-                () = succeeded(leader.clone(), &asked) => continue,
+                result = timeout_at(deadline, self.attempt(&target, request)) => result,
+                () = succeeded(leader.clone(), &target) => continue,
             };
-            match answer {
+            match result {
                 Ok(Ok(response)) if R::error_code(&response) != ErrorCode::NotController.code() => {
                     return Ok(response);
                 }
@@ -153,7 +155,7 @@ impl ControllerChannel {
         }
     }
 
-    /// Asks the leader of another process, once.
+    /// Sends a request to the remote quorum leader, without retries.
     pub(crate) async fn ask_leader<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let leader = self.leader.borrow().clone();
         self.connection(&leader).await?.send(request).await
@@ -171,10 +173,10 @@ impl ControllerChannel {
         }
     }
 
-    /// The open connection to `leader`, or a new one.
+    /// Returns the open connection to `leader`, or opens a new one.
     async fn connection(&self, leader: &QuorumLeader) -> Result<Connection, ClientError> {
         let Some((host, port)) = leader.endpoint.as_ref().filter(|_| leader.id.is_some()) else {
-            // Another leader ends the wait.
+            // The caller cancels this sleep when a leader becomes known.
             sleep(RETRY_PAUSE).await;
             return Err(nobody(RETRY_PAUSE));
         };
@@ -190,23 +192,23 @@ impl ControllerChannel {
     }
 }
 
-/// Resolves when another leader is known, or none. The end of the quorum is no such news: whoever asks on pauses as ever.
+/// Waits until the leader changes. Never completes after the quorum has stopped, so that retries still pause.
 async fn changed(leader: &mut watch::Receiver<QuorumLeader>) {
     if leader.changed().await.is_err() {
         std::future::pending().await
     }
 }
 
-/// Resolves when somebody else than `asked` is known to lead.
-async fn succeeded(mut leader: watch::Receiver<QuorumLeader>, asked: &QuorumLeader) {
-    let moved = |now: &QuorumLeader| now.id.is_some() && (now.id, now.epoch) != (asked.id, asked.epoch);
+/// Waits until a leader other than `target` is known.
+async fn succeeded(mut leader: watch::Receiver<QuorumLeader>, target: &QuorumLeader) {
+    let moved = |now: &QuorumLeader| now.id.is_some() && (now.id, now.epoch) != (target.id, target.epoch);
     if leader.wait_for(moved).await.is_err() {
         std::future::pending().await
     }
 }
 
-fn nobody(patience: Duration) -> ClientError {
-    let timeout_ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+fn nobody(timeout: Duration) -> ClientError {
+    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     ClientError::Timeout { address: "the active controller".to_owned(), timeout_ms }
 }
 
@@ -228,7 +230,7 @@ mod tests {
 
     const REQUEST: AllocateProducerIdsRequest = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 5 };
 
-    /// A controller that answers every AllocateProducerIds with `error_code`.
+    /// Starts a controller that responds to every AllocateProducerIds request with `error_code`.
     async fn controller(id: i32, error_code: ErrorCode) -> QuorumLeader {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = socket.local_addr().unwrap().port();
@@ -265,7 +267,7 @@ mod tests {
         }
     }
 
-    /// A process that handles nothing.
+    /// A local handler that rejects every request.
     struct Nobody;
 
     impl Handler for Nobody {
@@ -274,7 +276,7 @@ mod tests {
         }
 
         fn start(self: Arc<Self>, _origin: &Origin, _frame: RequestFrame) -> Result<Response, Close> {
-            Err(Close::because("nobody is here".to_owned()))
+            Err(Close::because("no local controller".to_owned()))
         }
     }
 
@@ -287,22 +289,22 @@ mod tests {
     async fn a_request_follows_the_controller_until_one_answers() {
         let (moves, leader) = watch::channel(QuorumLeader::default());
         let channel = channel(leader);
-        let asked = tokio::spawn(async move { channel.send(&REQUEST).await });
+        let pending = tokio::spawn(async move { channel.send(&REQUEST).await });
         let gone =
             QuorumLeader { endpoint: Some(("127.0.0.1".into(), 1)), ..controller(1, ErrorCode::None).await };
         moves.send_replace(gone);
         moves.send_replace(controller(2, ErrorCode::NotController).await);
         moves.send_replace(controller(3, ErrorCode::StaleBrokerEpoch).await);
-        assert_eq!(asked.await.unwrap().unwrap().error_code, ErrorCode::StaleBrokerEpoch.code());
+        assert_eq!(pending.await.unwrap().unwrap().error_code, ErrorCode::StaleBrokerEpoch.code());
     }
 
     #[tokio::test]
     async fn patience_ends_where_nobody_is_the_controller() {
         let (moves, leader) = watch::channel(controller(1, ErrorCode::NotController).await);
         let channel = channel(leader);
-        let patience = Duration::from_millis(200);
-        assert!(channel.send_within(&REQUEST, patience).await.is_err());
+        let timeout = Duration::from_millis(200);
+        assert!(channel.send_within(&REQUEST, timeout).await.is_err());
         moves.send_replace(QuorumLeader::default());
-        assert!(channel.send_within(&REQUEST, patience).await.is_err());
+        assert!(channel.send_within(&REQUEST, timeout).await.is_err());
     }
 }

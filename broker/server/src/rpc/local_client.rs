@@ -1,10 +1,10 @@
-//! This broker as a client of its own cluster, at the listener that brokers use among themselves.
+//! An admin client that connects this broker to its own cluster through the inter-broker listener.
 
 use milena_client::{Admin, Options, address};
 
 use crate::config::Config;
 
-/// `None` for a process that is only a controller.
+/// Creates the admin client. Returns `None` on a node that has only the controller role.
 pub(crate) fn admin(config: &Config) -> Option<Admin> {
     let name = config.inter_broker_listener();
     let listener =

@@ -1,8 +1,7 @@
-//! What this broker tells the active controller of its partitions: all that waits at a time, one request under way.
+//! A queue of per-partition updates for the active controller. Pending updates are sent in batches, with one request in flight.
 //!
-//! The newest of a partition is the one that is told. What was not taken is told again after a pause, unless there is
-//! something newer by then; the pause doubles, up to [`PAUSE_MAX`], while nothing at all is taken. No more waits than there
-//! are partitions.
+//! Only the latest update of a partition is sent, so the queue has at most one entry per partition. A failed update is retried
+//! after a pause, unless a newer one has replaced it. The pause doubles, up to [`PAUSE_MAX`], while all updates fail.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,13 +11,13 @@ use milena_protocol::{PartitionIndex, TopicId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// The longest pause before what was not taken is told again.
+/// Maximum pause before failed updates are retried.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A partition.
+/// Identifies a partition by topic id and index.
 pub(crate) type Key = (TopicId, PartitionIndex);
 
-/// What waits; clones share it.
+/// Pending controller updates. Clones share the queue.
 pub(crate) struct Exchange<V>(Arc<Shared<V>>);
 
 struct Shared<V> {
@@ -26,48 +25,48 @@ struct Shared<V> {
     arrived: Notify,
 }
 
-/// How much is told, and how often.
+/// Batch size and retry backoff of an update queue.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pace {
-    /// Partitions in one request.
+    /// Maximum number of partitions in one request.
     pub(crate) partitions_max: usize,
-    /// Before what was not taken is told again for the first time.
+    /// Pause before the first retry.
     pub(crate) pause: Duration,
 }
 
 impl<V> Exchange<V> {
-    /// Tells the controller, in the background.
+    /// Queues an update, replacing any pending update of the same partition.
     pub(crate) fn submit(&self, key: Key, value: V) {
         self.waiting().insert(key, value);
         self.0.arrived.notify_one();
     }
 
-    /// What waits to be told.
+    /// Returns the pending updates.
     pub(crate) fn waiting(&self) -> MutexGuard<'_, BTreeMap<Key, V>> {
         self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells what waits by `tell`, which yields what was not taken, until `stop`.
+    /// Sends the pending updates with `send_batch` until `stop` is cancelled. `send_batch` returns the updates to retry.
     pub(crate) async fn run<F>(
         &self,
-        pace: Pace,
-        tell: impl Fn(BTreeMap<Key, V>) -> F,
+        limits: Pace,
+        send_batch: impl Fn(BTreeMap<Key, V>) -> F,
         stop: &CancellationToken,
     ) where
         F: Future<Output = BTreeMap<Key, V>>,
     {
-        let mut pause = pace.pause;
+        let mut pause = limits.pause;
         while stop.run_until_cancelled(self.0.arrived.notified()).await.is_some() {
-            while let Some(told) = self.take(pace.partitions_max) {
-                let count = told.len();
-                let Some(again) = stop.run_until_cancelled(tell(told)).await else { return };
-                if again.len() < count {
-                    pause = pace.pause;
+            while let Some(batch) = self.take(limits.partitions_max) {
+                let count = batch.len();
+                let Some(retries) = stop.run_until_cancelled(send_batch(batch)).await else { return };
+                if retries.len() < count {
+                    pause = limits.pause;
                 }
-                if again.is_empty() {
+                if retries.is_empty() {
                     continue;
                 }
-                self.put_back(again);
+                self.put_back(retries);
                 if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
                     return;
                 }
@@ -76,9 +75,9 @@ impl<V> Exchange<V> {
         }
     }
 
-    fn put_back(&self, again: BTreeMap<Key, V>) {
+    fn put_back(&self, retries: BTreeMap<Key, V>) {
         let mut waiting = self.waiting();
-        for (key, value) in again {
+        for (key, value) in retries {
             waiting.entry(key).or_insert(value);
         }
     }
@@ -87,8 +86,8 @@ impl<V> Exchange<V> {
         let mut waiting = self.waiting();
         let rest = waiting.keys().nth(partitions_max).copied();
         let rest = rest.map(|first| waiting.split_off(&first)).unwrap_or_default();
-        let told = std::mem::replace(&mut *waiting, rest);
-        (!told.is_empty()).then_some(told)
+        let batch = std::mem::replace(&mut *waiting, rest);
+        (!batch.is_empty()).then_some(batch)
     }
 }
 
@@ -116,47 +115,47 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_not_taken_is_told_again_unless_something_newer_waits() {
-        let (exchange, stop) = (Exchange::default(), CancellationToken::new());
-        (0..3).for_each(|partition| exchange.submit(key(partition), "old"));
-        let told = Mutex::new(Vec::new());
-        let tell = |now: BTreeMap<Key, &'static str>| {
-            let mut told = told.lock().unwrap();
-            told.push(now.iter().map(|((_, index), value)| (index.0, *value)).collect::<Vec<_>>());
-            match told.len() {
-                1 => exchange.submit(key(0), "new"),
-                3 => exchange.submit(key(9), "last"),
+        let (queue, stop) = (Exchange::default(), CancellationToken::new());
+        (0..3).for_each(|partition| queue.submit(key(partition), "old"));
+        let sent = Mutex::new(Vec::new());
+        let send_batch = |now: BTreeMap<Key, &'static str>| {
+            let mut sent = sent.lock().unwrap();
+            sent.push(now.iter().map(|((_, index), value)| (index.0, *value)).collect::<Vec<_>>());
+            match sent.len() {
+                1 => queue.submit(key(0), "new"),
+                3 => queue.submit(key(9), "last"),
                 4 => stop.cancel(),
                 _ => {}
             }
-            // The first request is not taken.
-            std::future::ready(if told.len() == 1 { now } else { BTreeMap::new() })
+            // The first request fails.
+            std::future::ready(if sent.len() == 1 { now } else { BTreeMap::new() })
         };
-        let pace = Pace { partitions_max: 2, pause: Duration::from_millis(1) };
-        exchange.run(pace, tell, &stop).await;
-        let told = told.into_inner().unwrap();
+        let limits = Pace { partitions_max: 2, pause: Duration::from_millis(1) };
+        queue.run(limits, send_batch, &stop).await;
+        let sent = sent.into_inner().unwrap();
         let expected =
             [vec![(0, "old"), (1, "old")], vec![(0, "new"), (1, "old")], vec![(2, "old")], vec![(9, "last")]];
-        assert_eq!(told, expected);
+        assert_eq!(sent, expected);
     }
 
     #[tokio::test]
     async fn what_is_never_taken_is_told_again_after_longer_and_longer_pauses() {
-        let (exchange, stop) = (Exchange::default(), CancellationToken::new());
-        exchange.submit(key(0), ());
-        let told = Mutex::new(Vec::new());
-        let tell = |now: BTreeMap<Key, ()>| {
-            let mut told = told.lock().unwrap();
-            told.push(tokio::time::Instant::now());
-            if told.len() == 5 {
+        let (queue, stop) = (Exchange::default(), CancellationToken::new());
+        queue.submit(key(0), ());
+        let sent = Mutex::new(Vec::new());
+        let send_batch = |now: BTreeMap<Key, ()>| {
+            let mut sent = sent.lock().unwrap();
+            sent.push(tokio::time::Instant::now());
+            if sent.len() == 5 {
                 stop.cancel();
             }
             std::future::ready(now)
         };
-        let pace = Pace { partitions_max: 2, pause: Duration::from_millis(5) };
-        exchange.run(pace, tell, &stop).await;
-        let told = told.into_inner().unwrap();
-        for (pair, pause_ms) in told.windows(2).zip([5, 10, 20, 40]) {
-            assert!(pair[1] - pair[0] >= Duration::from_millis(pause_ms), "{told:?}");
+        let limits = Pace { partitions_max: 2, pause: Duration::from_millis(5) };
+        queue.run(limits, send_batch, &stop).await;
+        let sent = sent.into_inner().unwrap();
+        for (pair, pause_ms) in sent.windows(2).zip([5, 10, 20, 40]) {
+            assert!(pair[1] - pair[0] >= Duration::from_millis(pause_ms), "{sent:?}");
         }
     }
 }

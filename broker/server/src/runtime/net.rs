@@ -1,7 +1,7 @@
-//! Where sockets come from: the kernel, or the virtual network of the simulation.
+//! Sockets: either the kernel's, or those of the simulation's virtual network.
 //!
-//! Everything else names these types and never tokio's. What only a kernel's socket can do is a function here, so that
-//! both builds differ in this folder alone.
+//! All other code uses these types instead of tokio's. Operations that only a kernel socket supports are functions of this
+//! module, so that the two builds differ only in this directory.
 
 pub(crate) mod host_name;
 #[cfg(not(feature = "simulation"))]

@@ -1,9 +1,9 @@
-//! How work is run: on tokio's threads, or in the one thread of the simulation, where every task belongs to a host that
-//! can be paused and killed.
+//! Task spawning, either on tokio's threads or on the simulation's single thread. In the simulation, every task belongs to a host
+//! that can be paused and killed.
 //!
-//! Everything else spawns through these functions, and blocks nowhere but in them. Work that has to go on for as long as
-//! the process runs is spawned by [`keep`], or wrapped by [`noted`], with the name under which `/livez` shows its panic.
-//! Every panic is logged and counted (`telemetry`).
+//! All other code spawns tasks and blocks only through these functions. Work that must run as long as the process is spawned with
+//! [`spawn_essential`] or wrapped with [`report_panic`], together with a name under which `/livez` reports its panic. Every panic
+//! is logged and counted (see `logging`).
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -24,13 +24,14 @@ pub(crate) use tokio::{
 #[cfg(feature = "simulation")]
 pub(crate) use milena_sim_runtime::task::{block_beside_others, block_in_place, spawn, spawn_blocking};
 
-/// [`block_in_place`] for work whose results other tasks see before it returns. The simulation lets those run meanwhile.
+/// Like [`block_in_place`], for work whose effects other tasks can see before it returns. The simulation runs those tasks in the
+/// meantime.
 #[cfg(not(feature = "simulation"))]
 pub(crate) async fn block_beside_others(work: impl FnOnce()) {
     block_in_place(work);
 }
 
-/// Runs `future`, whose work is needed until the process ends.
+/// Spawns a task that must run until the process exits. If it panics, `/livez` fails.
 pub(crate) fn keep(name: &'static str, future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     spawn(watched(name, future))
 }
@@ -42,7 +43,7 @@ async fn watched(name: &'static str, future: impl Future<Output = ()>) {
     }
 }
 
-/// `work` for [`spawn_blocking`], whose panic `/livez` shows under `name`.
+/// Wraps `work` for [`spawn_blocking`], so that `/livez` reports its panic under `name`.
 pub(crate) fn noted<R>(name: &'static str, work: impl FnOnce() -> R) -> impl FnOnce() -> R {
     move || {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
@@ -52,7 +53,7 @@ pub(crate) fn noted<R>(name: &'static str, work: impl FnOnce() -> R) -> impl FnO
     }
 }
 
-/// Runs `future` on a thread with a runtime of its own, so that nothing else holds it up.
+/// Runs `future` on a dedicated thread with its own runtime, so that other tasks cannot delay it.
 #[cfg(not(feature = "simulation"))]
 pub(crate) fn run_apart(
     name: &'static str,
@@ -63,7 +64,7 @@ pub(crate) fn run_apart(
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
-/// Runs `future` as a task like any other.
+/// Runs `future` as a normal task, because the simulation has only one thread.
 #[cfg(feature = "simulation")]
 pub(crate) fn run_apart(
     name: &'static str,
@@ -73,7 +74,7 @@ pub(crate) fn run_apart(
     Ok(())
 }
 
-/// Does `work` on every item, on so many threads at a time; the results are in no order.
+/// Runs `work` on every item, using up to `threads` threads. The results are unordered.
 #[cfg(not(feature = "simulation"))]
 pub(crate) fn in_parallel<T: Send, R: Send>(
     items: Vec<T>,
@@ -102,7 +103,7 @@ pub(crate) fn in_parallel<T: Send, R: Send>(
     results.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Does `work` on one item after the other.
+/// Runs `work` on the items sequentially.
 #[cfg(feature = "simulation")]
 pub(crate) fn in_parallel<T, R>(items: Vec<T>, _: usize, work: impl Fn(T) -> R) -> Vec<R> {
     items.into_iter().map(work).collect()
@@ -114,14 +115,14 @@ mod tests {
 
     #[tokio::test]
     async fn panics_of_work_that_is_needed_are_shown_with_name_and_reason() {
-        let kept = keep("polisher", async { panic!("out of wax") });
-        assert!(kept.await.expect_err("it panicked").is_panic());
+        let task = keep("polisher", async { panic!("out of wax") });
+        assert!(task.await.expect_err("it panicked").is_panic());
         for _ in 0..2 {
-            let dusted = spawn_blocking(noted("duster", || panic!("{} feathers", 0)));
-            assert!(dusted.await.expect_err("it panicked").is_panic());
+            let task = spawn_blocking(noted("duster", || panic!("{} feathers", 0)));
+            assert!(task.await.expect_err("it panicked").is_panic());
         }
-        let of = |name: &str| panicked().into_iter().filter(|it| it.starts_with(name)).collect::<Vec<_>>();
-        assert_eq!(of("polisher"), ["polisher panicked: out of wax"]);
-        assert_eq!(of("duster"), ["duster panicked: 0 feathers"]);
+        let panics_of = |name: &str| panicked().into_iter().filter(|it| it.starts_with(name)).collect::<Vec<_>>();
+        assert_eq!(panics_of("polisher"), ["polisher panicked: out of wax"]);
+        assert_eq!(panics_of("duster"), ["duster panicked: 0 feathers"]);
     }
 }

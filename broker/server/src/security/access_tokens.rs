@@ -1,7 +1,8 @@
-//! Which access tokens a listener accepts for a login by OAUTHBEARER.
+//! Configures which access tokens a listener accepts for OAUTHBEARER authentication.
 //!
-//! Apache Kafka accepts unsigned tokens unless another class is named. Here somebody has to ask for them: by the class that checks
-//! them, or, where no keys of a provider are named, by the one that makes them or its options.
+//! Apache Kafka accepts unsigned tokens unless another validator class is configured. Milena accepts them only if they are
+//! enabled explicitly with the unsecured validator class. If no JWKS endpoint is set, the unsecured login class or its options
+//! also enable them.
 //!
 //! Source: `OAuthBearerValidatorCallbackHandler`, `DefaultJwtValidator` and `OAuthBearerUnsecuredValidatorCallbackHandler` of
 //! Apache Kafka.
@@ -17,10 +18,10 @@ use milena_core::config::unsupported::{UNSIGNED_LOGIN, UNSIGNED_VALIDATOR};
 
 use super::provider::{ProviderKeys, Source};
 
-/// How the options of unsigned tokens begin.
+/// The prefix of the JAAS options for unsigned tokens.
 const UNSIGNED_OPTION: &str = "unsecured";
 
-/// What is accepted.
+/// Validates the access tokens of a listener.
 #[derive(Debug)]
 pub(super) enum Accepted {
     Signed(TokenRules, Arc<ProviderKeys>),
@@ -28,11 +29,11 @@ pub(super) enum Accepted {
 }
 
 impl Accepted {
-    /// Reads the keys of a listener. The keys of a provider stay those of `former` where they are read in the same way.
+    /// Reads a listener's token settings. Reuses the provider keys of `previous` if their source is unchanged.
     pub(super) fn read<'a>(
         text: &dyn Fn(&str) -> Option<&'a str>,
         module: Option<Module>,
-        former: Option<&Self>,
+        previous: Option<&Self>,
     ) -> anyhow::Result<Self> {
         let checks_unsigned =
             text("sasl.server.callback.handler.class").map(|class| class == UNSIGNED_VALIDATOR);
@@ -45,21 +46,21 @@ impl Accepted {
             (Some(true), _) => unsigned(module.as_ref()),
             (None, None) if makes_unsigned || has_options => unsigned(module.as_ref()),
             (_, None) => bail!(
-                "set sasl.oauthbearer.jwks.endpoint.url, where the keys are by which access tokens are signed"
+                "set sasl.oauthbearer.jwks.endpoint.url to the location of the signing keys for access tokens"
             ),
-            (_, Some(url)) => signed(text, url, module, former),
+            (_, Some(url)) => signed(text, url, module, previous),
         }
     }
 
-    /// Begins to read the keys of the provider if it is time for that.
+    /// Starts a refresh of the provider's keys if one is due.
     pub(super) fn tend(&self) {
         if let Self::Signed(_, keys) = self {
             keys.tend();
         }
     }
 
-    /// Resolves once the key is there that signed the token in a message, or nobody looks for it any more. Whether tokens can
-    /// be checked.
+    /// Waits until the key that signed the token in `message` is available, or the lookup has ended. Returns true if tokens can
+    /// be validated.
     pub(super) async fn await_key(&self, message: &[u8]) -> bool {
         match (self, Presented::parse(message)) {
             (Self::Signed(_, keys), Some(presented)) => keys.await_key_of(&presented.token).await,
@@ -79,7 +80,7 @@ fn signed<'a>(
     text: &dyn Fn(&str) -> Option<&'a str>,
     url: &str,
     module: Option<Module>,
-    former: Option<&Accepted>,
+    previous: Option<&Accepted>,
 ) -> anyhow::Result<Accepted> {
     let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or_default();
     let source = Source {
@@ -90,7 +91,7 @@ fn signed<'a>(
         backoff_max: Duration::from_millis(number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")),
     };
     ensure!(!source.refresh.is_zero(), "sasl.oauthbearer.jwks.endpoint.refresh.ms must be at least 1");
-    let keys = match former {
+    let keys = match previous {
         Some(Accepted::Signed(_, keys)) if *keys.source() == source => keys.clone(),
         _ => Arc::new(ProviderKeys::load(source)?),
     };
@@ -117,7 +118,7 @@ fn unsigned(module: Option<&Module>) -> anyhow::Result<Accepted> {
         (!value.is_empty()).then_some(value)
     };
     let skew = option("AllowableClockSkewMs").map(str::parse).transpose();
-    let skew = skew.context("unsecuredValidatorAllowableClockSkewMs is no number of milliseconds")?;
+    let skew = skew.context("unsecuredValidatorAllowableClockSkewMs is not a number of milliseconds")?;
     let scopes = option("RequiredScope").unwrap_or_default().split(' ');
     Ok(Accepted::Unsigned(TokenRules {
         audiences: Vec::new(),

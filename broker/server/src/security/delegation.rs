@@ -1,6 +1,8 @@
-//! The secrets of delegation tokens. That of each is its id, signed by `delegation.token.secret.key`; no record holds it.
+//! Delegation token secrets. A token's secret is its id, signed with `delegation.token.secret.key`. No metadata record contains
+//! it.
 //!
-//! A token is a login by SCRAM, in which its secret is the password. To hash that takes milliseconds, so what comes of it is kept.
+//! A client authenticates with a token through SCRAM, with the secret as the password. Hashing the password takes milliseconds,
+//! so the result is cached.
 //!
 //! Source: `DelegationTokenManager` of Apache Kafka.
 
@@ -20,10 +22,10 @@ use milena_protocol::messages::metadata_records::DelegationTokenRecord;
 
 use crate::runtime::task;
 
-/// Hashed secrets that are kept; all are forgotten when there would be more.
+/// Maximum number of cached credentials. The whole cache is cleared when it is full.
 const HASHED_MAX: usize = 10_000;
 
-/// Signs tokens; clones share what was hashed.
+/// Signs tokens. Clones share the credential cache.
 #[derive(Clone)]
 pub(crate) struct TokenSecrets(Arc<Inner>);
 
@@ -32,14 +34,14 @@ struct Inner {
     hashed: Mutex<BTreeMap<(ByteString, Hash), Credential>>,
 }
 
-/// Without the key.
+/// Omits the key.
 impl std::fmt::Debug for TokenSecrets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("TokenSecrets")
     }
 }
 
-/// A token by which somebody logs in.
+/// A valid token with which a client can authenticate.
 #[derive(Debug, Clone)]
 pub(crate) struct KnownToken {
     pub(super) credential: Credential,
@@ -52,12 +54,12 @@ impl TokenSecrets {
         Self(Arc::new(Inner { key: key.to_owned(), hashed: Mutex::default() }))
     }
 
-    /// The secret of the token with this id.
+    /// Returns the secret of the token with this id.
     pub(crate) fn of(&self, id: &str) -> Bytes {
         Hash::Sha512.hmac(self.0.key.as_bytes(), id.as_bytes()).into()
     }
 
-    /// The id of the token that has this secret.
+    /// Returns the id of the token that has this secret.
     pub(crate) async fn find(&self, secret: Bytes, image: Arc<MetadataImage>) -> Option<ByteString> {
         let secrets = self.clone();
         let find = move || {
@@ -72,7 +74,7 @@ impl TokenSecrets {
         BASE64_STANDARD.encode(self.of(id))
     }
 
-    /// What somebody is held to who logs in by a token; `None` for one that has expired.
+    /// Returns the credential, owner and expiry time for authentication with `token`, or `None` if it has expired.
     pub(crate) async fn known(&self, token: &DelegationTokenRecord, hash: Hash) -> Option<KnownToken> {
         let expires_ms = u64::try_from(token.expiration_timestamp.min(token.max_timestamp)).ok()?;
         let expires_at = UNIX_EPOCH.checked_add(Duration::from_millis(expires_ms))?;
@@ -83,8 +85,8 @@ impl TokenSecrets {
 
     async fn credential(&self, id: ByteString, hash: Hash) -> Option<Credential> {
         let hashed = || self.0.hashed.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = (id.clone(), hash);
-        if let Some(credential) = hashed().get(&place) {
+        let cache_key = (id.clone(), hash);
+        if let Some(credential) = hashed().get(&cache_key) {
             return Some(credential.clone());
         }
         let password = self.password(&id);
@@ -93,7 +95,7 @@ impl TokenSecrets {
         if hashed.len() >= HASHED_MAX {
             hashed.clear();
         }
-        hashed.insert(place, credential.clone());
+        hashed.insert(cache_key, credential.clone());
         Some(credential)
     }
 }

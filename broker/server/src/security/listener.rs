@@ -1,4 +1,4 @@
-//! TLS of one listener: for those that it accepts, and for those that dial it.
+//! The TLS settings of one listener, for inbound and outbound connections.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -16,14 +16,14 @@ use rustls::server::ServerSessionMemoryCache;
 
 use super::{Certificate, Known, Shown, Wanted};
 
-/// Sessions that clients may resume without another look at their certificate. They are forgotten with each change.
+/// Maximum number of TLS sessions that clients can resume without a new certificate check. A reload clears the cache.
 const SESSIONS_MAX: usize = 10_000;
 
-/// What is configured for a listener.
+/// The TLS configuration of a listener.
 #[derive(Debug, PartialEq, Eq)]
 struct Configured {
     tls: TlsSettings,
-    /// Whether clients show a certificate.
+    /// Whether clients must or may present a certificate.
     client_auth: ClientAuth,
 }
 
@@ -41,31 +41,31 @@ pub(super) struct ListenerTls {
     acceptor: Option<ArcSwap<ServerConfig>>,
     to_others: Option<Tls>,
     to_itself: Option<Tls>,
-    /// From the subject of a certificate to a user.
+    /// Maps a certificate subject to a user name.
     users: MappingRules,
     is_stale: AtomicBool,
-    /// The files as they were read last.
+    /// The metadata of the files when they were last read.
     files: Mutex<Files>,
 }
 
-/// What tells that a file has changed: where it is, when it was written, its size.
+/// The device, inode, modification time and size of each file, to detect changes.
 type Files = Vec<Option<(u64, u64, i64, i64, u64)>>;
 
-/// The keys that name files.
+/// The config keys that contain file paths.
 const FILES: [(&str, Purpose); 2] =
     [("ssl.keystore.location", Purpose::Keys), ("ssl.truststore.location", Purpose::Trust)];
 
 impl ListenerTls {
-    pub(super) fn load(properties: &Properties, wanted: Wanted) -> anyhow::Result<Self> {
-        let files = Mutex::new(files(properties, &wanted.name));
-        let configured = Configured::read(properties, &wanted)?;
-        let acceptor = wanted.is_served.then(|| configured.acceptor()).transpose()?;
-        let to_others = wanted.is_dialled.then(|| Tls::new(&configured.tls)).transpose()?;
-        let to_itself = wanted.is_served.then(|| Tls::to_itself(&configured.tls)).transpose()?;
-        let rules = properties.text_for(&wanted.name, "ssl.principal.mapping.rules");
+    pub(super) fn load(properties: &Properties, spec: Wanted) -> anyhow::Result<Self> {
+        let files = Mutex::new(files(properties, &spec.name));
+        let configured = Configured::read(properties, &spec)?;
+        let acceptor = spec.is_served.then(|| configured.acceptor()).transpose()?;
+        let to_others = spec.is_dialled.then(|| Tls::new(&configured.tls)).transpose()?;
+        let to_itself = spec.is_served.then(|| Tls::to_itself(&configured.tls)).transpose()?;
+        let rules = properties.text_for(&spec.name, "ssl.principal.mapping.rules");
         Ok(Self {
             users: MappingRules::parse(rules.unwrap_or_default())?,
-            wanted,
+            wanted: spec,
             current: Mutex::new(configured),
             acceptor: acceptor.map(ArcSwap::from_pointee),
             to_others,
@@ -79,7 +79,7 @@ impl ListenerTls {
         self.acceptor.as_ref().map(ArcSwap::load_full)
     }
 
-    /// The name of the user whose certificate has this subject.
+    /// Returns the user name for a certificate subject.
     pub(super) fn user(&self, subject: &str) -> Option<String> {
         self.users.apply(subject)
     }
@@ -92,7 +92,8 @@ impl ListenerTls {
         self.to_itself.clone()
     }
 
-    /// Without a login the certificate names the user, so that of this node is shown only beside one.
+    /// Returns TLS settings for connections on behalf of a user. This node's certificate is presented only together with SASL,
+    /// because otherwise it would determine the principal.
     pub(super) fn for_users(&self) -> Result<Tls, SecurityError> {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         Tls::to_peers(
@@ -116,7 +117,7 @@ impl ListenerTls {
         })
     }
 
-    /// Reads everything again if a key or a file has changed, or could not be used when it last had.
+    /// Reloads the settings if a config or a file has changed, or if the last reload failed.
     pub(super) fn look(&self, properties: &Properties, is_changed: bool) {
         let next = files(properties, &self.wanted.name);
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
@@ -126,16 +127,16 @@ impl ListenerTls {
         }
     }
 
-    /// Takes over what has changed and can be used.
+    /// Applies the changed settings. If they are invalid, keeps the previous ones and marks them as stale.
     fn reload(&self, properties: &Properties) {
         let listener = &self.wanted.name;
         match self.take_over(properties) {
             Ok(false) => {}
-            Ok(true) => tracing::info!(listener, "new connections use the changed keys and certificates"),
+            Ok(true) => tracing::info!(listener, "reloaded keys and certificates for new connections"),
             Err(error) => {
                 if !self.is_stale.swap(true, Ordering::Relaxed) {
                     let error = format!("{error:#}");
-                    tracing::error!(listener, error, "keeping the former keys and certificates");
+                    tracing::error!(listener, error, "cannot reload keys and certificates; keeping the previous ones");
                 }
                 return;
             }
@@ -143,7 +144,7 @@ impl ListenerTls {
         self.is_stale.store(false, Ordering::Relaxed);
     }
 
-    /// Whether anything has changed.
+    /// Reads and applies the settings. Returns true if they have changed.
     fn take_over(&self, properties: &Properties) -> anyhow::Result<bool> {
         let next = Configured::read(properties, &self.wanted)?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -167,13 +168,13 @@ impl ListenerTls {
 }
 
 impl Configured {
-    fn read(properties: &Properties, wanted: &Wanted) -> anyhow::Result<Self> {
-        let name = &wanted.name;
+    fn read(properties: &Properties, spec: &Wanted) -> anyhow::Result<Self> {
+        let name = &spec.name;
         let tls = TlsSettings::read(&|key| properties.text_for(name, key).map(str::to_owned))?;
         let key = "ssl.client.auth";
-        // Where clients log in, a certificate is asked for only if that is said of this listener.
+        // A SASL listener requests client certificates only if the key is set for this specific listener.
         let auth = match properties.of_listener(name, key) {
-            None if wanted.protocol.has_login() => None,
+            None if spec.protocol.has_login() => None,
             None => properties.text_for(name, key),
             own => own,
         };
@@ -183,11 +184,11 @@ impl Configured {
             _ => ClientAuth::None,
         };
         ensure!(
-            !wanted.is_served || tls.identity.is_some(),
+            !spec.is_served || tls.identity.is_some(),
             "TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain"
         );
-        // One node that the others refuse is less than none: what is wrong with its keys shows before they are used.
-        if wanted.is_served && wanted.is_dialled {
+        // Check the keys before they are used, because a node that its peers reject is worse than a missing node.
+        if spec.is_served && spec.is_dialled {
             tls.check_among_equals()?;
         }
         Ok(Self { tls, client_auth })
@@ -223,8 +224,8 @@ fn files(properties: &Properties, listener: &str) -> Files {
     locations.flatten().map(|path| stamp(&path)).collect()
 }
 
-/// A new certificate has the subject of the former one and all its names, unless the configuration allows others: clients
-/// that trust the former would refuse it.
+/// Checks that a new certificate has the same subject and all names of the previous one, unless the configuration allows changes.
+/// Otherwise, clients that accept the previous certificate would reject the new one.
 fn check_names(
     properties: &Properties,
     listener: &str,

@@ -1,9 +1,10 @@
-//! The keys of an identity provider: read at the start, again at intervals, and when a token is signed by an unknown one.
+//! The signing keys (JWKS) of an identity provider. They are fetched at startup, periodically, and when a token is signed with an
+//! unknown key.
 //!
-//! No connection reads them. A login whose key is unknown waits for a read that is under way, or that its token begins; tokens may
-//! begin one a minute. While there is no answer, the former keys stay.
+//! A background task fetches the keys. An authentication with an unknown key waits for the running fetch, or triggers a new one.
+//! Tokens can trigger at most one fetch per minute. If a fetch fails, the previous keys stay in use.
 //!
-//! Source: `RefreshingHttpsJwks` of Apache Kafka, which refuses the first token of each new key.
+//! Source: `RefreshingHttpsJwks` of Apache Kafka. Unlike Milena, Kafka rejects the first token that uses a new key.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,19 +20,19 @@ use tokio::time::{Instant, timeout};
 use super::LOOK_INTERVAL;
 use crate::runtime::task;
 
-/// Time between two reads that unknown keys ask for.
+/// Minimum time between two fetches that unknown keys trigger.
 const ASK_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a login waits for a read.
+/// Maximum time that an authentication waits for a fetch.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Where the keys are, and when they are read.
+/// The location of the keys and their refresh intervals.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Source {
     pub(super) url: String,
-    /// Its options have the `ssl.*` keys, for https.
+    /// The JAAS module, whose options contain the `ssl.*` keys for HTTPS.
     pub(super) module: Option<Module>,
     pub(super) refresh: Duration,
-    /// The pause after a failure; it doubles with each one in a row.
+    /// The delay after a failure. It doubles with each consecutive failure.
     pub(super) backoff: Duration,
     pub(super) backoff_max: Duration,
 }
@@ -41,7 +42,7 @@ pub(super) struct ProviderKeys {
     source: Source,
     place: Place,
     keys: ArcSwap<KeySet>,
-    /// Counts the reads that have ended.
+    /// The number of completed fetches.
     reads: watch::Sender<u64>,
     state: Mutex<State>,
 }
@@ -52,17 +53,17 @@ struct State {
     next_at: Instant,
     asked_at: Option<Instant>,
     failures: u32,
-    /// The last failure, which is logged once.
+    /// The last error, so that a repeated error is logged only once.
     failure: Option<String>,
 }
 
 impl ProviderKeys {
-    /// A file must be in order; a server may answer later.
+    /// Creates the key set. A file is read immediately and must be valid. Keys from a server are fetched later.
     pub(super) fn load(source: Source) -> anyhow::Result<Self> {
         let name = "sasl.oauthbearer.jwks.endpoint.url";
         let option = |key: &str| source.module.as_ref()?.options.get(key).cloned();
-        let place = Place::new(&source.url, &option).context(name)?;
-        let keys = match &place {
+        let location = Place::new(&source.url, &option).context(name)?;
+        let keys = match &location {
             Place::File(path) => {
                 KeySet::parse(&http::read_file(path)?).map_err(anyhow::Error::msg).context(path.clone())
             }
@@ -73,7 +74,7 @@ impl ProviderKeys {
         Ok(Self {
             keys: ArcSwap::from_pointee(keys.context(name)?),
             source,
-            place,
+            place: location,
             reads: watch::Sender::default(),
             state: Mutex::new(state),
         })
@@ -91,7 +92,7 @@ impl ProviderKeys {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a read if it is time for one.
+    /// Starts a fetch if one is due.
     pub(super) fn tend(self: &Arc<Self>) {
         let is_due = self.state().next_at <= Instant::now();
         if is_due {
@@ -99,7 +100,8 @@ impl ProviderKeys {
         }
     }
 
-    /// Resolves once the key of `token` is there, or nobody looks for it any more. Whether any key has been read.
+    /// Waits until the key of `token` is available, or no further fetch is allowed, at most `WAIT_MAX`. Returns true if any key
+    /// is loaded.
     pub(super) async fn await_key_of(self: &Arc<Self>, token: &str) -> bool {
         let found = async {
             let mut reads = self.reads.subscribe();
@@ -111,7 +113,7 @@ impl ProviderKeys {
         !self.current().is_empty()
     }
 
-    /// Begins a read for an unknown key. Whether one is under way.
+    /// Starts a fetch for an unknown key, unless the rate limit prevents it. Returns true if a fetch is running.
     fn ask(self: &Arc<Self>) -> bool {
         let mut state = self.state();
         if state.is_reading {
@@ -143,7 +145,7 @@ impl ProviderKeys {
             Ok(keys) => {
                 self.keys.store(Arc::new(keys));
                 (state.failures, state.failure) = (0, None);
-                // A file is looked at as often as those of TLS.
+                // A file is checked at the same interval as the TLS files.
                 if matches!(self.place, Place::File(_)) { LOOK_INTERVAL } else { self.source.refresh }
             }
             Err(error) => {

@@ -1,4 +1,4 @@
-//! What a listener is configured with for logins: mechanisms, users of PLAIN, and the login of this node itself.
+//! A listener's SASL settings: the mechanisms, the PLAIN users, and this node's own credentials.
 //!
 //! A node authenticates to other nodes with the `username` and `password` of its JAAS entry. The controller and inter-broker
 //! listeners also accept these for SCRAM while the user has no stored credential, because stored credentials are metadata, which
@@ -19,47 +19,48 @@ use milena_core::config::Properties;
 use super::Wanted;
 use super::access_tokens::Accepted;
 
-/// The section of a file with the logins of a server.
+/// The name of the server section in a JAAS file.
 const SECTION: &str = "KafkaServer";
-/// How the options begin that hold the users of PLAIN.
+/// The prefix of the JAAS options that define PLAIN users.
 const USER_OPTION: &str = "user_";
-/// The mechanism that Apache Kafka has, and that is not built.
+/// The only mechanism of Apache Kafka that Milena does not support.
 const UNBUILT: &str = "GSSAPI";
-/// Keys that name the Java classes of a mechanism.
+/// Config keys for the Java callback handler classes of a mechanism.
 const HANDLERS: [&str; 2] = ["sasl.server.callback.handler.class", "sasl.login.callback.handler.class"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Logins {
-    /// Those that clients may choose, with the time for which a login holds.
+    /// The enabled mechanisms, each with its maximum session lifetime.
     mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// Passwords by user.
     plain: BTreeMap<String, String>,
     /// The SCRAM credentials of this node. Empty on listeners that only clients use.
     own: Vec<(String, Hash, Credential)>,
-    /// Where OAUTHBEARER may be chosen.
+    /// The token validator, if OAUTHBEARER is enabled.
     access_tokens: Option<Accepted>,
     to_others: Option<Login>,
 }
 
 impl Logins {
-    /// Reads what `properties`, or the sections of a file, say of a listener. What was fetched for `former` stays.
+    /// Reads a listener's SASL settings from `properties` or from the sections of a JAAS file. Reuses the keys that `previous`
+    /// has already fetched.
     pub(super) fn read(
         properties: &Properties,
-        wanted: &Wanted,
+        spec: &Wanted,
         sections: &Sections,
-        former: Option<&Self>,
+        previous: Option<&Self>,
     ) -> anyhow::Result<Self> {
-        let name = &wanted.name;
-        let mut logins = Self::default();
+        let name = &spec.name;
+        let mut sasl = Self::default();
         let enabled = properties.text_for(name, "sasl.enabled.mechanisms").unwrap_or_default();
-        for enabled in enabled.split(',').map(str::trim).filter(|_| wanted.is_served) {
+        for enabled in enabled.split(',').map(str::trim).filter(|_| spec.is_served) {
             let mechanism = mechanism("sasl.enabled.mechanisms", enabled)?;
             let text = |key: &str| {
                 of_mechanism(properties, name, mechanism, key).or_else(|| properties.text_for(name, key))
             };
             let lifetime = text("connections.max.reauth.ms").and_then(|text| text.parse().ok());
             let lifetime = lifetime.filter(|ms| *ms > 0).map(Duration::from_millis);
-            logins.mechanisms.insert(mechanism, lifetime);
+            sasl.mechanisms.insert(mechanism, lifetime);
             let module = module(properties, name, mechanism, sections)?;
             match mechanism {
                 Mechanism::Plain => {
@@ -68,37 +69,37 @@ impl Logins {
                     let users = module.options.iter().filter_map(|(key, value)| {
                         Some((key.strip_prefix(USER_OPTION)?.to_owned(), value.clone()))
                     });
-                    logins.plain = users.collect();
+                    sasl.plain = users.collect();
                 }
                 Mechanism::Scram(hash) => {
                     check_handlers(properties, name, mechanism)?;
                     let option = |name: &str| module.as_ref()?.options.get(name);
-                    if (wanted.is_dialled || wanted.is_of_controllers)
+                    if (spec.is_dialled || spec.is_of_controllers)
                         && let (Some(user), Some(password)) = (option("username"), option("password"))
                     {
-                        logins.own.push((user.clone(), hash, hash.new_credential(password)));
+                        sasl.own.push((user.clone(), hash, hash.new_credential(password)));
                     }
                 }
                 Mechanism::OAuthBearer => {
-                    let former = former.and_then(|former| former.access_tokens.as_ref());
-                    logins.access_tokens = Some(Accepted::read(&text, module, former)?);
+                    let previous = previous.and_then(|previous| previous.access_tokens.as_ref());
+                    sasl.access_tokens = Some(Accepted::read(&text, module, previous)?);
                 }
             }
         }
-        if wanted.is_dialled {
-            logins.to_others = Some(logins.login_to_others(properties, wanted, sections)?);
+        if spec.is_dialled {
+            sasl.to_others = Some(sasl.login_to_others(properties, spec, sections)?);
         }
-        Ok(logins)
+        Ok(sasl)
     }
 
     fn login_to_others(
         &self,
         properties: &Properties,
-        wanted: &Wanted,
+        spec: &Wanted,
         sections: &Sections,
     ) -> anyhow::Result<Login> {
-        let name = &wanted.name;
-        let key = if wanted.is_of_controllers {
+        let name = &spec.name;
+        let key = if spec.is_of_controllers {
             "sasl.mechanism.controller.protocol"
         } else {
             "sasl.mechanism.inter.broker.protocol"
@@ -106,70 +107,70 @@ impl Logins {
         let mechanism = mechanism(key, properties.text_for(name, key).unwrap_or_default())?;
         ensure!(
             mechanism != Mechanism::OAuthBearer,
-            "{key}=OAUTHBEARER is not built: nodes log in at each other by PLAIN or SCRAM"
+            "{key}=OAUTHBEARER is not supported: nodes must authenticate to each other with PLAIN or SCRAM"
         );
         ensure!(
-            !wanted.is_served || self.mechanisms.contains_key(&mechanism),
-            "{key}={} is not among sasl.enabled.mechanisms, by which other nodes accept this one",
+            !spec.is_served || self.mechanisms.contains_key(&mechanism),
+            "{key}={} must be in sasl.enabled.mechanisms, or other nodes will reject this node",
             mechanism.name()
         );
         let module = module(properties, name, mechanism, sections)?;
         let login = module.and_then(|module| Login::of_module(mechanism, &module));
         login.with_context(|| {
             let set = missing(name, mechanism);
-            format!("{set}, with the username and password by which this node logs in")
+            format!("{set}, with the username and password that this node uses to authenticate")
         })
     }
 
-    /// The login of this node.
+    /// Returns the credentials with which this node authenticates to other nodes.
     pub(super) fn to_others(&self) -> Option<Login> {
         self.to_others.clone()
     }
 
-    /// The names of what clients may choose.
+    /// Returns the enabled mechanisms.
     pub(crate) fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
         self.mechanisms.keys().copied()
     }
 
-    /// For how long a login holds.
+    /// Returns the maximum session lifetime for a mechanism, if it is limited.
     pub(crate) fn lifetime(&self, mechanism: Mechanism) -> Option<Duration> {
         self.mechanisms.get(&mechanism).copied().flatten()
     }
 
-    /// Whether a user of PLAIN has this password.
+    /// Returns true if `password` is correct for the PLAIN user.
     pub(super) fn has(&self, user: &str, password: &str) -> bool {
         self.plain.get(user).is_some_and(|known| is_same_secret(known, password))
     }
 
-    /// Begins to read the keys that sign access tokens if it is time for that.
+    /// Starts a refresh of the signing keys for access tokens if one is due.
     pub(super) fn tend(&self) {
-        if let Some(accepted) = &self.access_tokens {
-            accepted.tend();
+        if let Some(validator) = &self.access_tokens {
+            validator.tend();
         }
     }
 
-    /// Which access tokens are accepted.
+    /// Returns the validator for access tokens, if OAUTHBEARER is enabled.
     pub(super) fn access_tokens(&self) -> Option<&Accepted> {
         self.access_tokens.as_ref()
     }
 
-    /// The user and the end of an access token that this listener accepts.
+    /// Validates an access token. Returns its user and expiry time if this listener accepts it.
     pub(crate) fn check_token(&self, token: &str) -> Option<AccessToken> {
         self.access_tokens()?.check(token).ok()
     }
 
-    /// Resolves once the key is there that signed the access token in a message, or nobody looks for it any more. Whether the
-    /// message can be judged.
+    /// Waits until the key that signed the access token in `message` is available, or the lookup has ended. Returns true if the
+    /// message can be validated.
     pub(crate) async fn await_key(&self, message: &[u8]) -> bool {
         match &self.access_tokens {
-            Some(accepted) => accepted.await_key(message).await,
+            Some(validator) => validator.await_key(message).await,
             None => true,
         }
     }
 
-    /// The credential of this node itself, if it is called `user`.
+    /// Returns this node's own SCRAM credential if its user name is `user`.
     pub(super) fn own(&self, user: &str, hash: Hash) -> Option<Credential> {
-        let mut own = self.own.iter().filter(|(name, of, _)| name == user && *of == hash);
+        let mut own = self.own.iter().filter(|(name, own_hash, _)| name == user && *own_hash == hash);
         own.next().map(|(_, _, credential)| credential.clone())
     }
 }
@@ -178,16 +179,16 @@ fn mechanism(key: &str, name: &str) -> anyhow::Result<Mechanism> {
     let known = Mechanism::ALL.map(Mechanism::name).join(", ");
     match Mechanism::from_name(name.trim()) {
         Some(mechanism) => Ok(mechanism),
-        None if name.trim() == UNBUILT => bail!("{key}={name} is not built: choose among {known}"),
+        None if name.trim() == UNBUILT => bail!("{key}={name} is not supported: use one of {known}"),
         None => bail!("{key}: {name} is not one of {known}"),
     }
 }
 
-/// Refuses classes for a mechanism that has none.
+/// Rejects callback handler classes for a mechanism that does not support them.
 fn check_handlers(properties: &Properties, listener: &str, mechanism: Mechanism) -> anyhow::Result<()> {
     for key in HANDLERS {
         if let Some(class) = of_mechanism(properties, listener, mechanism, key) {
-            bail!("{key}={class} is not built for {}: remove this line", mechanism.name());
+            bail!("{key}={class} is not supported for {}: remove this line", mechanism.name());
         }
     }
     Ok(())
@@ -207,7 +208,7 @@ fn of_mechanism<'a>(
     properties.of_listener(listener, &format!("{}.{key}", mechanism.name().to_lowercase()))
 }
 
-/// The entry of a mechanism: its own key, else the sections of the file.
+/// Returns a mechanism's JAAS entry from its `sasl.jaas.config` key, or otherwise from the JAAS file.
 fn module(
     properties: &Properties,
     listener: &str,

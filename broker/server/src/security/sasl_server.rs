@@ -1,6 +1,6 @@
-//! The server's side of a login: messages in, messages out, at last a user.
+//! The server side of a SASL exchange. It processes the client's messages and finally returns a principal.
 //!
-//! A user that does not exist fails as late as a wrong password, so that nobody learns which names there are.
+//! An unknown user fails at the same step as a wrong password, so that clients cannot discover which user names exist.
 
 use std::time::SystemTime;
 
@@ -16,55 +16,55 @@ use milena_core::principal::Principal;
 use super::delegation::KnownToken;
 use super::sasl_config::Logins;
 
-/// Where a login stands.
+/// The server's state in a SASL exchange.
 #[derive(Debug)]
 pub(crate) enum Exchange {
-    /// The client has named the mechanism.
+    /// The client has selected the mechanism.
     Begun(Mechanism),
-    /// It has said who it is, and has yet to show it.
+    /// The client has sent its user name, but not yet the proof of its password.
     Challenged {
         mechanism: Mechanism,
         exchange: Box<ServerExchange>,
         principal: Principal,
         expires_at: Option<SystemTime>,
     },
-    /// Its access token was refused, and it has yet to acknowledge that.
+    /// The access token was rejected, and the client has not yet acknowledged the rejection.
     Refused(Failed),
 }
 
-/// What a message leads to.
+/// The result of processing one client message.
 pub(crate) enum Step {
     Challenge(Bytes, Exchange),
     Done {
         message: Bytes,
         principal: Principal,
-        /// When that expires by which the client logged in.
+        /// The expiry time of the client's credentials.
         expires_at: Option<SystemTime>,
     },
 }
 
-/// Why a login failed.
+/// An authentication failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failed {
-    /// What the client is told.
+    /// The message that is sent to the client.
     pub(crate) told: String,
-    /// What the log says.
+    /// The reason that is logged.
     pub(crate) reason: String,
 }
 
 impl From<String> for Failed {
-    fn from(told: String) -> Self {
-        Self { reason: told.clone(), told }
+    fn from(client_message: String) -> Self {
+        Self { reason: client_message.clone(), told: client_message }
     }
 }
 
-/// Whom a login may be of, beside those who are configured.
+/// The credentials from the metadata, which complement the statically configured users.
 pub(crate) struct Accounts<'a> {
-    /// A secret of the cluster.
+    /// A cluster-wide secret, used to derive a fake salt for unknown users.
     pub(crate) secret: &'a str,
-    /// What the metadata knows of a user.
+    /// Looks up a user's SCRAM credential in the metadata.
     pub(crate) credentials: &'a dyn Fn(&str, Hash) -> Option<Credential>,
-    /// The delegation token that the message names, if there is one.
+    /// The delegation token that the message refers to, if any.
     pub(crate) token: Option<KnownToken>,
 }
 
@@ -76,15 +76,15 @@ impl Exchange {
         }
     }
 
-    /// Why the login can only fail, before the client has been told.
+    /// Returns the reason if the exchange has failed but the client has not received the final error yet.
     pub(crate) fn refusal(&self) -> Option<&str> {
         match self {
-            Self::Refused(failed) => Some(&failed.reason),
+            Self::Refused(failure) => Some(&failure.reason),
             Self::Begun(_) | Self::Challenged { .. } => None,
         }
     }
 
-    /// The user as whom the client tries to log in with `message`.
+    /// Returns the user name with which `message` tries to authenticate.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
         match self {
             Self::Begun(Mechanism::Plain) => {
@@ -98,25 +98,25 @@ impl Exchange {
         }
     }
 
-    /// The delegation token by which the client tries to log in with `message`.
+    /// Returns the delegation token with which `message` tries to authenticate.
     pub(crate) fn claimed_token(&self, message: &[u8]) -> Option<(Hash, String)> {
         let Self::Begun(Mechanism::Scram(hash)) = self else { return None };
         let first = ClientFirst::parse(message).filter(|first| first.by_token)?;
         Some((*hash, first.user))
     }
 
-    /// Takes a message of the client.
+    /// Processes one client message.
     pub(crate) fn take(
         self,
         message: &[u8],
-        logins: &Logins,
+        sasl: &Logins,
         accounts: Accounts<'_>,
     ) -> Result<Step, Failed> {
         match self {
-            Self::Begun(Mechanism::Plain) => plain(message, logins),
-            Self::Begun(Mechanism::OAuthBearer) => bearer(message, logins),
-            Self::Begun(Mechanism::Scram(hash)) => scram(hash, message, logins, accounts),
-            Self::Refused(failed) => Err(failed),
+            Self::Begun(Mechanism::Plain) => plain(message, sasl),
+            Self::Begun(Mechanism::OAuthBearer) => bearer(message, sasl),
+            Self::Begun(Mechanism::Scram(hash)) => scram(hash, message, sasl, accounts),
+            Self::Refused(failure) => Err(failure),
             Self::Challenged { mechanism, exchange, principal, expires_at } => {
                 let message = exchange.finish(message).ok_or_else(|| invalid(mechanism))?;
                 Ok(Step::Done { message: message.into(), principal, expires_at })
@@ -125,8 +125,8 @@ impl Exchange {
     }
 }
 
-/// Takes the first message of SCRAM.
-fn scram(hash: Hash, message: &[u8], logins: &Logins, accounts: Accounts<'_>) -> Result<Step, Failed> {
+/// Processes the first SCRAM message.
+fn scram(hash: Hash, message: &[u8], sasl: &Logins, accounts: Accounts<'_>) -> Result<Step, Failed> {
     let mechanism = Mechanism::Scram(hash);
     let first = ClientFirst::parse(message).ok_or_else(|| invalid(mechanism))?;
     if !first.acts_as.is_empty() && first.acts_as != first.user {
@@ -137,7 +137,7 @@ fn scram(hash: Hash, message: &[u8], logins: &Logins, accounts: Accounts<'_>) ->
         Some(token) => (token.owner, Some(token.credential), Some(token.expires_at)),
         None if first.by_token => (Principal::user(&*user), None, None),
         None => {
-            let known = (accounts.credentials)(&user, hash).or_else(|| logins.own(&user, hash));
+            let known = (accounts.credentials)(&user, hash).or_else(|| sasl.own(&user, hash));
             (Principal::user(&*user), known, None)
         }
     };
@@ -153,7 +153,7 @@ fn scram(hash: Hash, message: &[u8], logins: &Logins, accounts: Accounts<'_>) ->
 }
 
 /// Source: `PlainSaslServer` of Apache Kafka.
-fn plain(message: &[u8], logins: &Logins) -> Result<Step, Failed> {
+fn plain(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
     let message = String::from_utf8_lossy(message);
     let parts: Vec<&str> = message.splitn(4, '\0').collect();
     let [acts_as, user, password] = parts[..] else {
@@ -165,7 +165,7 @@ fn plain(message: &[u8], logins: &Logins) -> Result<Step, Failed> {
             return Err(format!("Authentication failed: {name} not specified").into());
         }
     }
-    if !logins.has(user, password) {
+    if !sasl.has(user, password) {
         return Err("Authentication failed: Invalid username or password".to_owned().into());
     }
     if !acts_as.is_empty() && acts_as != user {
@@ -175,23 +175,23 @@ fn plain(message: &[u8], logins: &Logins) -> Result<Step, Failed> {
 }
 
 /// Source: `OAuthBearerSaslServer` of Apache Kafka.
-fn bearer(message: &[u8], logins: &Logins) -> Result<Step, Failed> {
+fn bearer(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
     let mechanism = Mechanism::OAuthBearer;
     let presented = Presented::parse(message).ok_or_else(|| invalid(mechanism))?;
-    let accepted = logins.access_tokens().ok_or_else(|| invalid(mechanism))?;
-    match accepted.check(&presented.token) {
+    let validator = sasl.access_tokens().ok_or_else(|| invalid(mechanism))?;
+    match validator.check(&presented.token) {
         Ok(token) if presented.acts_as.is_empty() || presented.acts_as == token.user => {
             let (principal, expires_at) = (Principal::user(token.user), Some(token.expires_at));
             Ok(Step::Done { message: Bytes::new(), principal, expires_at })
         }
         Ok(_) => Err(other_user()),
-        Err(refused) => {
-            let told = match refused.missing_scopes {
+        Err(rejection) => {
+            let client_message = match rejection.missing_scopes {
                 Some(scopes) => format!(r#"{{"status":"insufficient_scope", "scope":"[{scopes}]"}}"#),
                 None => r#"{"status":"invalid_token"}"#.to_owned(),
             };
-            let answer = Bytes::copy_from_slice(told.as_bytes());
-            Ok(Step::Challenge(answer, Exchange::Refused(Failed { told, reason: refused.reason })))
+            let challenge = Bytes::copy_from_slice(client_message.as_bytes());
+            Ok(Step::Challenge(challenge, Exchange::Refused(Failed { told: client_message, reason: rejection.reason })))
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A fetch of a share session: read batches from the first available record on, acquire records of them, or wait for some.
+//! ShareFetch: reads batches starting at the first available record and acquires records from them, or waits until records are
+//! available.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ use super::Shares;
 use super::leader::Led;
 use crate::replica::partition::{Isolation, Progress, Read, ReadRequest};
 
-/// The first read of a share partition, before the size of its records is known.
+/// Size of the first read of a share partition, before the size of its records is known.
 const FIRST_READ_BYTES: usize = 1024 * 1024;
-/// What a read takes beyond the expected size of its records: the last batch comes whole or not at all.
+/// Extra bytes added to the expected read size, because a read returns only complete batches.
 const READ_MARGIN_BYTES: usize = 32 * 1024;
-/// The records of one response, which are copied into memory. A larger batch comes alone.
+/// Maximum size of the records in one response, which are copied into memory. A single larger batch is returned alone.
 const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// What a member asks for.
+/// The parameters of a share fetch.
 pub(crate) struct Fetch {
     pub(crate) session: SessionKey,
     pub(crate) settings: ShareSettings,
@@ -35,7 +36,7 @@ pub(crate) struct Fetch {
     pub(crate) deadline: Instant,
 }
 
-/// Whole batches, and the records of them that the member holds.
+/// Complete batches, and the ranges of their records that the member has acquired.
 #[derive(Default)]
 pub(crate) struct Delivery {
     pub(crate) batches: Bytes,
@@ -45,18 +46,18 @@ pub(crate) struct Delivery {
 type Results = Vec<(TopicPartition, Result<Delivery, ErrorCode>)>;
 
 impl Shares {
-    /// The partitions that have records or an error, as soon as there is one or the time is over.
+    /// Waits until a partition has records or an error, or until the deadline. Returns the results of those partitions.
     pub(crate) async fn fetch(self: &Arc<Self>, mut fetch: Fetch, partitions: &[TopicPartition]) -> Results {
         let (mut results, mut sources) = (Results::new(), Vec::new());
         for &partition in partitions {
             match self.led(ShareKey { group: fetch.session.group.clone(), partition }) {
-                Ok(led) => sources.push(led),
+                Ok(share_partition) => sources.push(share_partition),
                 Err(code) => results.push((partition, Err(code))),
             }
         }
         fetch.bytes_max = fetch.bytes_max.min(RESPONSE_BYTES_MAX);
         while !sources.is_empty() && self.table().sessions.contains(&fetch.session) {
-            let mut changes: FuturesUnordered<_> = sources.iter().map(|led| changed(led)).collect();
+            let mut changes: FuturesUnordered<_> = sources.iter().map(|share_partition| changed(share_partition)).collect();
             let is_due = Instant::now() >= fetch.deadline;
             if is_due || fetch.has_enough(&sources) {
                 fetch.take_all(&sources, &mut results);
@@ -70,27 +71,27 @@ impl Shares {
     }
 }
 
-/// Resolves when the share partition or its log is not as it is at this call.
-fn changed(led: &Led) -> impl Future<Output = ()> {
-    let reach = |progress: &Progress| (progress.high_watermark, progress.last_stable_offset);
-    let (supply, end) = (*led.supply.borrow(), reach(&led.log.progress()));
+/// Completes when the share partition or its log has changed since this call.
+fn changed(share_partition: &Led) -> impl Future<Output = ()> {
+    let readable_end = |progress: &Progress| (progress.high_watermark, progress.last_stable_offset);
+    let (availability, end) = (*share_partition.supply.borrow(), readable_end(&share_partition.log.progress()));
     async move {
-        let (mut supplies, mut progress) = (led.supply.subscribe(), led.log.watch());
+        let (mut updates, mut progress) = (share_partition.supply.subscribe(), share_partition.log.watch());
         tokio::select! {
             biased;
-            _ = supplies.wait_for(|now| *now != supply) => {}
-            _ = progress.wait_for(|now| reach(now) != end) => {}
+            _ = updates.wait_for(|now| *now != availability) => {}
+            _ = progress.wait_for(|now| readable_end(now) != end) => {}
         }
     }
 }
 
 impl Fetch {
     fn has_enough(&self, sources: &[Arc<Led>]) -> bool {
-        let bytes = |led: &Arc<Led>| {
-            let supply = *led.supply.borrow();
-            match supply.next_available.map(|offset| self.read(led, offset, self.bytes_max, true)) {
+        let bytes = |share_partition: &Arc<Led>| {
+            let availability = *share_partition.supply.borrow();
+            match availability.next_available.map(|offset| self.read(share_partition, offset, self.bytes_max, true)) {
                 Some(Ok(read)) if !read.ends_early => read.records.len(),
-                None if supply.end.is_none() => 0,
+                None if availability.end.is_none() => 0,
                 _ => self.bytes_min,
             }
         };
@@ -99,46 +100,46 @@ impl Fetch {
 
     fn take_all(&mut self, sources: &[Arc<Led>], results: &mut Results) {
         let mut is_first = true;
-        for led in sources {
-            let end = led.supply.borrow().end;
-            let taken = match end {
+        for share_partition in sources {
+            let end = share_partition.supply.borrow().end;
+            let result = match end {
                 // The group has not initialized this partition.
                 Some(ErrorCode::InvalidRequest) => Some(Err(ErrorCode::UnknownServerError)),
                 Some(_) => Some(Err(ErrorCode::NotLeaderOrFollower)),
                 None if self.demand.records_max <= 0 || self.bytes_max == 0 => None,
-                None => led.change(|state, now| self.take(led, state, now, is_first).transpose()).flatten(),
+                None => share_partition.change(|state, now| self.take(share_partition, state, now, is_first).transpose()).flatten(),
             };
-            if let Some(Ok(Delivery { batches, acquired })) = &taken {
+            if let Some(Ok(Delivery { batches, acquired })) = &result {
                 self.demand.records_max -=
                     acquired.iter().map(|it| it.last_offset - it.first_offset + 1).sum::<i64>();
                 self.bytes_max = self.bytes_max.saturating_sub(batches.len());
-                led.log.traffic.fetched(Some(batches.len()));
+                share_partition.log.traffic.fetched(Some(batches.len()));
                 is_first = false;
             }
-            results.extend(taken.map(|taken| (led.key.partition, taken)));
+            results.extend(result.map(|result| (share_partition.key.partition, result)));
         }
     }
 
     fn take(
         &self,
-        led: &Led,
+        share_partition: &Led,
         state: &mut SharePartition,
         now: Timestamp,
         is_first: bool,
     ) -> Result<Option<Delivery>, ErrorCode> {
         state.settings = self.settings;
-        state.skip_to(led.log.log_start_offset());
-        let Some(offset) = state.next_available().filter(|next| *next < led.log.high_watermark()) else {
+        state.skip_to(share_partition.log.log_start_offset());
+        let Some(offset) = state.next_available().filter(|next| *next < share_partition.log.high_watermark()) else {
             return Ok(None);
         };
         let records =
             usize::try_from(self.demand.records_max.min(self.settings.in_flight_max)).unwrap_or_default();
-        let expected_bytes = match led.record_bytes.load(Ordering::Relaxed) {
+        let expected_bytes = match share_partition.record_bytes.load(Ordering::Relaxed) {
             0 => FIRST_READ_BYTES,
             record_bytes => record_bytes.saturating_mul(records).saturating_add(READ_MARGIN_BYTES),
         };
-        let read = match self.read(led, offset, expected_bytes.min(self.bytes_max), is_first) {
-            // The log start has just moved; the next turn follows it.
+        let read = match self.read(share_partition, offset, expected_bytes.min(self.bytes_max), is_first) {
+            // The log start offset has just advanced. The next attempt starts from there.
             Err(ErrorCode::OffsetOutOfRange) => return Ok(None),
             read => read?,
         };
@@ -148,7 +149,7 @@ impl Fetch {
         let count: usize =
             headers.iter().map(|header| usize::try_from(header.count).unwrap_or_default()).sum();
         if count > 0 {
-            led.record_bytes.store(bytes.len().div_ceil(count), Ordering::Relaxed);
+            share_partition.record_bytes.store(bytes.len().div_ceil(count), Ordering::Relaxed);
         }
         let acquired = state.acquire(now, &self.demand, &spans(&headers, &read.aborted));
         let Some((first, last)) = acquired.first().zip(acquired.last()) else { return Ok(None) };
@@ -161,12 +162,12 @@ impl Fetch {
 
     fn read(
         &self,
-        led: &Led,
+        share_partition: &Led,
         offset: Offset,
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<Read, ErrorCode> {
-        led.log.read(&ReadRequest {
+        share_partition.log.read(&ReadRequest {
             offset,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
@@ -182,7 +183,8 @@ impl Fetch {
     }
 }
 
-/// `aborted` has the producer and the first offset of each aborted transaction, in the order of the offsets.
+/// Returns the offset range of each batch and whether it may be delivered. `aborted` lists the producer and first offset of each
+/// aborted transaction, in offset order.
 fn spans(headers: &[BatchHeader], aborted: &[(ProducerId, Offset)]) -> Vec<BatchSpan> {
     let (mut coming, mut aborting) = (aborted.iter().peekable(), BTreeSet::new());
     let span = |header: &BatchHeader| {

@@ -1,7 +1,7 @@
-//! One share partition during one leadership, and its task: read the state, then store changes and end locks.
+//! One share partition during one leadership. Its task loads the state, then persists changes and expires acquisition locks.
 //!
-//! One write is in flight at a time, with every change since the last one. When a write fails the share partition ends, as if the
-//! leader had changed: its callers get an error, and the next fetch reads the stored state.
+//! One write is in flight at a time, and it contains all changes since the previous write. If a write fails, the share partition
+//! stops as if the leader had changed: its callers get an error, and the next fetch loads the persisted state.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,29 +15,29 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Shares;
 use crate::replica::partition::{self, Isolation, Partition, Progress};
 
-/// The pause before a failed load is reported. Clients fetch again at once.
+/// The pause before a failed load is reported, because clients fetch again immediately.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// What fetches wait for.
+/// The availability of records, which fetches wait on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Supply {
     pub(super) next_available: Option<Offset>,
-    /// Set when the share partition has ended.
+    /// Set when the share partition has stopped.
     pub(super) end: Option<ErrorCode>,
 }
 
-/// See the file.
+/// A share partition that this broker leads.
 pub(super) struct Led {
     pub(super) key: ShareKey,
     pub(super) log: Arc<Partition>,
     pub(super) supply: watch::Sender<Supply>,
-    /// The size of a record in the last read, by which the next read is sized.
+    /// The average record size in the last read. Used to size the next read.
     pub(super) record_bytes: std::sync::atomic::AtomicUsize,
-    /// The log when the share partition began.
+    /// The state of the log when the share partition was created.
     leadership: Progress,
-    /// `None` while it loads, and after its end.
+    /// `None` while loading and after the share partition has stopped.
     state: Mutex<Option<SharePartition>>,
-    /// How many changes are stored, and the error that the others end with.
+    /// The number of persisted changes and, once stopped, the error for the changes that were not persisted.
     stored: watch::Sender<(u64, Option<ErrorCode>)>,
     wake: Notify,
     started: Instant,
@@ -58,7 +58,8 @@ impl Led {
         }
     }
 
-    /// Runs a step on the state, if there is one, and wakes the tasks that the step concerns.
+    /// Runs `step` on the state and wakes the affected tasks. Returns `None` if the state is not loaded or the leadership is
+    /// lost.
     pub(super) fn change<T>(&self, step: impl FnOnce(&mut SharePartition, Timestamp) -> T) -> Option<T> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let state = state.as_mut().filter(|_| self.leads(&self.log.progress()))?;
@@ -69,17 +70,18 @@ impl Led {
             self.wake.notify_one();
         }
         let next = state.next_available();
-        self.supply.send_if_modified(|supply| std::mem::replace(&mut supply.next_available, next) != next);
+        self.supply.send_if_modified(|availability| std::mem::replace(&mut availability.next_available, next) != next);
         Some(result)
     }
 
-    /// The session of a member has ended, perhaps the last of the group.
+    /// Releases a member's records after its session has closed. Wakes the task, because that may have been the group's last
+    /// session.
     pub(super) fn release(&self, member: &ByteString) {
         self.change(|state, _| state.release(member));
         self.wake.notify_one();
     }
 
-    /// Resolves when so many changes are stored.
+    /// Waits until the first `changes` changes are persisted.
     pub(super) async fn stored(&self, changes: u64) -> Result<(), ErrorCode> {
         let mut stored = self.stored.subscribe();
         let settled = stored.wait_for(|(stored, end)| *stored >= changes || end.is_some()).await;
@@ -103,7 +105,7 @@ impl Led {
             served = self.serve(&shares) => served,
         };
         if let Err(code) = served {
-            tracing::debug!(%code, key = %self.key, "share partition ends without its coordinator");
+            tracing::debug!(%code, key = %self.key, "stopping share partition after a failed load or write");
         }
         let end = Some(served.err().unwrap_or(ErrorCode::NotLeaderOrFollower));
         self.set_state(None);
@@ -125,7 +127,7 @@ impl Led {
         loop {
             let is_used = shares.table().sessions.has_group(&self.key.group);
             let step = self.change(|state, now| {
-                // A lock that begins meanwhile ends no sooner than this pause.
+                // A lock that is acquired during the pause cannot expire before the pause ends.
                 let pause_ms = state
                     .expire(now)
                     .map_or(i64::MAX, |at| at.ms_since(now))
@@ -144,7 +146,8 @@ impl Led {
         }
     }
 
-    /// Returns the state epoch. A first start is stored at once, or the next leader would choose a later one.
+    /// Loads the state and returns its epoch. An initial start offset is persisted immediately; otherwise the next leader would
+    /// choose a later one.
     async fn load(&self, shares: &Shares) -> Result<i32, ErrorCode> {
         let settings = shares.settings(&self.key.group);
         let mut stored = shares.persister.read(&self.key, self.leadership.leader_epoch).await?;

@@ -1,4 +1,4 @@
-//! The way to share coordinators: one request for each share partition, repeated while its coordinator moves or loads.
+//! Client for share coordinators. Sends one request per share partition and retries it while the coordinator moves or loads.
 
 use std::time::Duration;
 
@@ -19,21 +19,22 @@ use crate::quorum::QuorumHandle;
 use crate::request::Own;
 use crate::rpc::broker_channel::BrokerChannel;
 
-/// How long an operation is tried: longer than the session of a broker, shorter than the request time-out of clients.
+/// Time limit for an operation, including retries. Longer than the broker session timeout, shorter than the clients' request
+/// timeout.
 const PATIENCE: Duration = Duration::from_secs(15);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The key type of FindCoordinator.
+/// The FindCoordinator key type for share partitions.
 const SHARE: i8 = 2;
 
-/// See the file.
+/// Reads and writes share partition state at the share coordinators.
 pub(crate) struct Persister {
     node_id: NodeId,
     quorum: QuorumHandle,
     channel: BrokerChannel,
 }
 
-/// Sends a request about one partition, and returns the result for it. The five APIs have one shape.
+/// Sends a request for one partition and returns that partition's result. All five APIs have the same structure.
 macro_rules! call {
     ($persister:expr, $key:expr, $api:ident::{$request:ident, $topic:ident}, { $($fields:tt)* }) => {{
         let (topic, index) = $key.partition;
@@ -46,8 +47,8 @@ macro_rules! call {
 }
 
 impl Persister {
-    pub(super) fn new(own: Own, quorum: QuorumHandle, config: &Config) -> Self {
-        Self { node_id: config.node_id, channel: BrokerChannel::new(own, quorum.clone(), config), quorum }
+    pub(super) fn new(local: Own, quorum: QuorumHandle, config: &Config) -> Self {
+        Self { node_id: config.node_id, channel: BrokerChannel::new(local, quorum.clone(), config), quorum }
     }
 
     pub(crate) async fn initialize(
@@ -109,7 +110,8 @@ impl Persister {
                     match self.channel.send(coordinator, &request).await.ok().and_then(result) {
                         Some((ErrorCode::None, result)) => return Ok(result),
                         Some((code, _)) if !self.passes(code, key) => return Err(code),
-                        // It may still arrive, and would undo the work after a repetition. A new attempt fences it.
+                        // Do not retry: the lost request may still arrive later and undo the work done after the retry. A new
+                        // attempt fences it.
                         None if R::KEY == InitializeShareGroupStateRequest::KEY => {
                             return Err(ErrorCode::CoordinatorNotAvailable);
                         }
@@ -123,7 +125,7 @@ impl Persister {
         timeout(PATIENCE, tries).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
     }
 
-    /// Whether a later try may succeed. The coordinator's metadata may not have a new partition yet.
+    /// Returns true if a retry may succeed. The coordinator's metadata may not contain a new partition yet.
     fn passes(&self, code: ErrorCode, ShareKey { partition: (topic, index), .. }: &ShareKey) -> bool {
         match code {
             ErrorCode::NotCoordinator
@@ -139,7 +141,7 @@ impl Persister {
     async fn coordinator(&self, key: &ShareKey) -> Option<NodeId> {
         let key = key.to_string();
         if self.quorum.image().topic(SHARE_GROUP_STATE).is_none() {
-            // The first look-up creates the topic.
+            // The first FindCoordinator request creates the topic.
             let coordinator_keys = vec![key.as_str().into()];
             let request = FindCoordinatorRequest { key_type: SHARE, coordinator_keys, ..Default::default() };
             self.channel.send(self.node_id, &request).await.ok()?;

@@ -1,8 +1,8 @@
-//! Writes the markers of decided transactions.
+//! Writes the commit or abort markers of transactions whose outcome is decided.
 //!
-//! The decision stands, so the tries end only with the coordinator that made or loaded it: pauses grow to [`PAUSE_MAX`].
-//! What one leader has written is not sent again. Partitions that the metadata has not had for [`MISSING_FOR`] were deleted,
-//! with their part of the transaction.
+//! The decision is final, so the writes are retried until the coordinator stops, with pauses that grow to [`PAUSE_MAX`]. A marker
+//! that a leader has written is not sent again. A partition that is missing from the metadata after [`MISSING_FOR`] is treated as
+//! deleted, together with its part of the transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use crate::broker::Broker;
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long the metadata of this broker may be behind.
+/// Maximum expected lag of this broker's metadata.
 const MISSING_FOR: Duration = Duration::from_secs(5);
 
-/// Another broker coordinates the id.
+/// Another broker is now the coordinator of the transactional id.
 struct Fenced;
 
-/// Writes the markers everywhere, then completes the transaction.
+/// Writes the markers to all partitions, then completes the transaction.
 pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
-    let (began, mut pause) = (Instant::now(), PAUSE_MIN);
+    let (started_at, mut pause) = (Instant::now(), PAUSE_MIN);
     loop {
-        let Ok(left) = attempt(broker, &markers, began.elapsed() >= MISSING_FOR).await else {
-            tracing::info!(id = %markers.id, "another coordinator ends the transaction");
+        let Ok(left) = attempt(broker, &markers, started_at.elapsed() >= MISSING_FOR).await else {
+            tracing::info!(id = %markers.id, "coordinator was fenced; the new coordinator completes the transaction");
             return;
         };
         markers.partitions = left;
@@ -44,7 +44,8 @@ pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
     }
 }
 
-/// Whether the coordinator has taken it in. It may refuse while its disk is full, and stay the coordinator.
+/// Reports the written markers to the coordinator and returns true on success. The coordinator may reject this while its disk is
+/// full and still remain the coordinator.
 async fn complete(broker: &Broker, markers: &Markers) -> bool {
     let producer = Producer { id: markers.producer_id, epoch: markers.epoch };
     let marked = Marked(markers.id.clone(), producer);
@@ -57,32 +58,33 @@ async fn complete(broker: &Broker, markers: &Markers) -> bool {
     }
 }
 
-/// Asks every leader at once. Yields the partitions that lack their marker.
+/// Sends the markers to all leaders concurrently. Returns the partitions that still lack their marker.
 async fn attempt(
     broker: &Arc<Broker>,
     markers: &Markers,
-    forgets_missing: bool,
+    skips_missing: bool,
 ) -> Result<BTreeSet<TopicPartition>, Fenced> {
-    let (leaders, mut left) = by_leader(&broker.image(), &markers.partitions, forgets_missing);
-    let asked = leaders.into_iter().map(|(leader, partitions)| async move {
-        let answer = broker.marker_channel.send(leader, &request(markers, &partitions)).await;
-        (leader, partitions, answer)
+    let (leaders, mut left) = by_leader(&broker.image(), &markers.partitions, skips_missing);
+    let pending = leaders.into_iter().map(|(leader, partitions)| async move {
+        let response = broker.marker_channel.send(leader, &request(markers, &partitions)).await;
+        (leader, partitions, response)
     });
-    for (leader, partitions, answer) in futures::future::join_all(asked).await {
-        let answered = match answer {
-            Ok(answer) => errors(answer),
+    for (leader, partitions, response) in futures::future::join_all(pending).await {
+        let codes_by_partition = match response {
+            Ok(response) => errors(response),
             Err(error) => {
-                tracing::debug!(%leader, %error, "a leader did not take the markers of a transaction");
+                tracing::debug!(%leader, %error, "cannot send transaction markers to a leader");
                 BTreeMap::new()
             }
         };
         for partition in partitions {
-            match answered.get(&partition).copied().unwrap_or(ErrorCode::NetworkException) {
-                // Each transaction has its own epoch, so the marker came before, and the next transaction after it.
+            match codes_by_partition.get(&partition).copied().unwrap_or(ErrorCode::NetworkException) {
+                // Each transaction has its own epoch, so INVALID_PRODUCER_EPOCH means that the marker was already written and the
+                // next transaction has started.
                 ErrorCode::None | ErrorCode::InvalidProducerEpoch => {}
                 ErrorCode::TransactionCoordinatorFenced => return Err(Fenced),
                 code => {
-                    tracing::debug!(%leader, %code, topic = %partition.0, partition = partition.1, "no marker yet");
+                    tracing::debug!(%leader, %code, topic = %partition.0, partition = partition.1, "transaction marker not written; retrying");
                     left.insert(partition);
                 }
             }
@@ -93,11 +95,11 @@ async fn attempt(
 
 type Partitions = BTreeSet<TopicPartition>;
 
-/// Partitions by their leaders, and those that have none.
+/// Groups partitions by leader. Also returns the partitions that have no leader.
 fn by_leader(
     image: &MetadataImage,
     partitions: &Partitions,
-    forgets_missing: bool,
+    skips_missing: bool,
 ) -> (BTreeMap<NodeId, Partitions>, Partitions) {
     let (mut leaders, mut left): (BTreeMap<NodeId, Partitions>, _) = (BTreeMap::new(), Partitions::new());
     for partition in partitions {
@@ -105,7 +107,7 @@ fn by_leader(
         let is_missing = image.partition(&partition.0, index).is_none();
         match image.leader(&partition.0, index) {
             Some(leader) => drop(leaders.entry(leader).or_default().insert(partition.clone())),
-            None if is_missing && forgets_missing => {}
+            None if is_missing && skips_missing => {}
             None => drop(left.insert(partition.clone())),
         }
     }
@@ -127,14 +129,14 @@ fn request(markers: &Markers, partitions: &Partitions) -> WriteTxnMarkersRequest
     }
 }
 
-fn errors(answer: WriteTxnMarkersResponse) -> BTreeMap<TopicPartition, ErrorCode> {
-    let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
+fn errors(response: WriteTxnMarkersResponse) -> BTreeMap<TopicPartition, ErrorCode> {
+    let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
     let partitions = topics.flat_map(|topic| {
         let name = topic.name;
-        let named = move |partition: milena_protocol::messages::write_txn_markers::WritableTxnMarkerPartitionResult| {
+        let entry = move |partition: milena_protocol::messages::write_txn_markers::WritableTxnMarkerPartitionResult| {
             ((name.clone(), partition.partition_index), ErrorCode::from(partition.error_code))
         };
-        topic.partitions.into_iter().map(named)
+        topic.partitions.into_iter().map(entry)
     });
     partitions.collect()
 }

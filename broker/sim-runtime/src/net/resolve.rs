@@ -1,16 +1,16 @@
-//! Names of hosts. Every spelling of this machine is the host whose task asks.
+//! Name resolution. `localhost`, loopback and unspecified addresses resolve to the current task's host.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::{CURRENT, with};
 
-/// What names an address.
+/// A value that can be resolved to a socket address.
 pub trait Resolve {
-    /// The address, as the host whose task asks sees it.
+    /// Resolves the address from the view of the current task's host.
     ///
     /// # Errors
-    /// `NotFound` for a name that no host has, `InvalidInput` for what is no address.
+    /// `NotFound` for an unknown host name, `InvalidInput` for a malformed address.
     fn resolve(&self) -> io::Result<SocketAddr>;
 }
 
@@ -51,10 +51,10 @@ impl Resolve for &str {
     }
 }
 
-/// The addresses of a name: one.
+/// Resolves a name. The iterator always yields one address.
 ///
 /// # Errors
-/// As of [`Resolve::resolve`].
+/// The same as [`Resolve::resolve`].
 pub async fn lookup_host(name: impl Resolve) -> io::Result<impl Iterator<Item = SocketAddr>> {
     name.resolve().map(std::iter::once)
 }

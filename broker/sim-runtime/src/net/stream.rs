@@ -1,4 +1,4 @@
-//! Listeners and streams, with the names and the ways of tokio's.
+//! Simulated listeners and streams, with the same API as tokio's.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -13,11 +13,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{End, Listening, Resolve, Segment, Side, WINDOW_BYTES};
 use crate::{CURRENT, HostId, with};
 
-/// Bytes of the largest segment; a write goes out in segments of any size up to this.
+/// Maximum size of a segment. A write is split into segments of random size up to this limit.
 const SEGMENT_BYTES_MAX: u64 = 64 * 1024;
 
 fn here() -> HostId {
-    CURRENT.get().expect("a task of a host uses the network")
+    CURRENT.get().expect("the network is only used from a host's task")
 }
 
 /// Accepts connections to one port of its host.
@@ -31,7 +31,7 @@ impl TcpListener {
     /// Listens on a port of this host.
     ///
     /// # Errors
-    /// `AddrInUse` where somebody does already.
+    /// `AddrInUse` if the port already has a listener.
     pub async fn bind(address: impl Resolve) -> io::Result<Self> {
         let (host, address) = (here(), address.resolve()?);
         with(|world| match world.network.listening.entry((host, address.port())) {
@@ -43,10 +43,10 @@ impl TcpListener {
         })
     }
 
-    /// The next connection, and where it comes from.
+    /// Accepts the next connection. Returns it with the peer's address.
     ///
     /// # Errors
-    /// `NotConnected` where the host has forgotten this listener.
+    /// `NotConnected` if the listener no longer exists, because the host lost power.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|context| {
             with(|world| {
@@ -66,10 +66,10 @@ impl TcpListener {
         .await
     }
 
-    /// Where it listens.
+    /// Returns the address of the listener.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
     }
@@ -87,7 +87,7 @@ impl Drop for TcpListener {
     }
 }
 
-/// Closes its end when the last half is dropped.
+/// Owns one end of a connection, and closes it when the last half is dropped.
 #[derive(Debug)]
 struct Held(Side);
 
@@ -136,7 +136,7 @@ impl Held {
     fn poll_write(&self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let (id, side) = self.0;
         with(|world| {
-            let most = usize::try_from(world.random.between(1024, SEGMENT_BYTES_MAX)).unwrap_or(1024);
+            let bytes_max = usize::try_from(world.random.between(1024, SEGMENT_BYTES_MAX)).unwrap_or(1024);
             let Some(ends) = world.network.connections.get_mut(&id) else {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             };
@@ -148,7 +148,7 @@ impl Held {
                 end.writer = Some(context.waker().clone());
                 return Poll::Pending;
             }
-            let bytes = gathered(slices, most);
+            let bytes = gathered(slices, bytes_max);
             let count = bytes.len();
             if count > 0 {
                 end.unread_bytes += count;
@@ -169,10 +169,10 @@ impl Held {
     }
 }
 
-fn gathered(slices: &[IoSlice<'_>], most: usize) -> Bytes {
+fn gathered(slices: &[IoSlice<'_>], bytes_max: usize) -> Bytes {
     let mut bytes = BytesMut::new();
     for slice in slices {
-        let room = most - bytes.len();
+        let room = bytes_max - bytes.len();
         bytes.extend_from_slice(&slice[..slice.len().min(room)]);
     }
     bytes.freeze()
@@ -187,14 +187,14 @@ impl TcpStream {
         Self(Held(side))
     }
 
-    /// Connects to an address; waits for as long as nothing answers.
+    /// Connects to an address. Waits without a timeout if the peer does not respond.
     ///
     /// # Errors
-    /// `ConnectionRefused` where nobody listens, and those of the name.
+    /// `ConnectionRefused` if there is no listener, and name resolution errors.
     pub async fn connect(address: impl Resolve) -> io::Result<Self> {
         let (from, to) = (here(), address.resolve()?);
         let stream = Self::new((with(|world| world.connect(from, to))?, 0));
-        let answered = |context: &mut Context<'_>| -> Poll<io::Result<()>> {
+        let poll_connected = |context: &mut Context<'_>| -> Poll<io::Result<()>> {
             let poll = stream.0.end(|end| {
                 if end.is_reset {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into()));
@@ -207,14 +207,14 @@ impl TcpStream {
             });
             poll.unwrap_or_else(|| Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into())))
         };
-        poll_fn(answered).await?;
+        poll_fn(poll_connected).await?;
         Ok(stream)
     }
 
-    /// Changes nothing: segments never wait for more.
+    /// Does nothing, because simulated segments are never delayed for coalescing.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }
@@ -222,7 +222,7 @@ impl TcpStream {
     /// Resolves when a read would not wait.
     ///
     /// # Errors
-    /// None: the read tells.
+    /// Never fails. The next read reports any error.
     pub async fn readable(&self) -> io::Result<()> {
         let waits = |end: &mut End, context: &mut Context<'_>| {
             if end.is_reset || end.is_ended || !end.arrived.is_empty() {
@@ -234,10 +234,10 @@ impl TcpStream {
         poll_fn(|context| self.0.end(|end| waits(end, context)).unwrap_or(Poll::Ready(Ok(())))).await
     }
 
-    /// Two halves, each with the end as a whole in its hand.
+    /// Splits the stream into a read half and a write half that share the socket.
     pub fn into_split(self) -> (OwnedReadHalf, OwnedWriteHalf) {
-        let held = Arc::new(self.0);
-        (OwnedReadHalf(held.clone()), OwnedWriteHalf(held))
+        let handle = Arc::new(self.0);
+        (OwnedReadHalf(handle.clone()), OwnedWriteHalf(handle))
     }
 }
 
@@ -278,7 +278,7 @@ impl AsyncWrite for TcpStream {
     }
 }
 
-/// The half that reads.
+/// The read half of a stream.
 #[derive(Debug)]
 pub struct OwnedReadHalf(Arc<Held>);
 
@@ -292,7 +292,7 @@ impl AsyncRead for OwnedReadHalf {
     }
 }
 
-/// The half that writes.
+/// The write half of a stream.
 #[derive(Debug)]
 pub struct OwnedWriteHalf(Arc<Held>);
 

@@ -1,33 +1,35 @@
-//! A crash at every change that a scenario makes to its disk: of the process, and of the machine.
+//! Crash testing: simulates a process crash and a machine crash at every disk change that a scenario makes.
 //!
 //! The scenario must make the same changes each time it runs: one thread, no clock, no randomness.
 
 use super::{MemDisk, Survival};
 
-/// Tosses of the coin for each change: which unsynced writes survive.
+/// The number of random subsets of the unsynced writes to test at each crash point.
 const TOSSES: u64 = 4;
 
-/// What a restart finds after a crash.
+/// The state of the disk after a crash.
 #[derive(Debug)]
 pub struct Crash {
-    /// Changes that were made before.
+    /// The number of changes made before the crash.
     pub step: u64,
-    /// What became of those that were not synced.
+    /// Which of the unsynced changes survived.
     pub survival: Survival,
     /// The disk.
     pub disk: MemDisk,
 }
 
 impl Crash {
-    /// The process died and the machine did not: everything written is there.
+    /// Returns whether only the process crashed, so that all writes survived.
     pub fn is_of_process(&self) -> bool {
         self.survival == Survival::All
     }
 }
 
-/// Runs `scenario` on a disk from `prepare` once to count its changes, then once for each of them with a disk that
-/// fails from there on. It yields what it has promised until then; `check` gets that with every disk that the crash may
-/// leave. Yields the number of crashes.
+/// Crashes `scenario` at every change that it makes to its disk. Returns the number of crashes tested.
+///
+/// The scenario first runs once on a disk from `prepare`, to count its changes. It then runs once per change, on a disk that
+/// fails from that change on, and returns the guarantees that it gave before the failure. `check` receives those guarantees with
+/// each disk state that the crash may leave.
 pub fn crash_everywhere<P>(
     prepare: impl Fn() -> MemDisk,
     scenario: impl Fn(&MemDisk) -> P,
@@ -41,10 +43,10 @@ pub fn crash_everywhere<P>(
     for step in 0..=steps {
         let disk = prepare();
         disk.fail_after(step);
-        let promise = scenario(&disk);
-        let tosses = (0..TOSSES).map(|seed| Survival::Some(step * TOSSES + seed));
-        for survival in [Survival::All, Survival::None].into_iter().chain(tosses) {
-            check(&Crash { step, survival, disk: disk.crash(survival) }, &promise);
+        let guarantees = scenario(&disk);
+        let random_subsets = (0..TOSSES).map(|seed| Survival::Some(step * TOSSES + seed));
+        for survival in [Survival::All, Survival::None].into_iter().chain(random_subsets) {
+            check(&Crash { step, survival, disk: disk.crash(survival) }, &guarantees);
             crashes += 1;
         }
     }

@@ -14,21 +14,21 @@ use super::{DirEntry, Disk, DiskFile, Open};
 /// Parts that one `pwritev` takes; the kernel's limit is 1024.
 const PARTS_PER_WRITE_MAX: usize = 64;
 
-/// Where Linux tells one run of it from another.
+/// The file in which Linux exposes the id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// File systems that have a folder in `/sys/fs` for each device, as long as it is mounted.
+/// File systems that have a directory in `/sys/fs` for each mounted device.
 const LISTED_IN_SYSFS: [&str; 3] = ["ext4", "xfs", "f2fs"];
 
-/// The inode number of the folder in `/sys/fs` for the file system of `path`. The kernel makes that folder anew whenever it reads
-/// the file system from its device. Unlike the ids of mounts, the number is the same in every container.
+/// Returns the inode number of the `/sys/fs` directory for the file system of `path`. The kernel recreates that directory
+/// whenever it loads the file system from its device. Unlike mount ids, the number is the same in every container.
 fn superblock(path: &Path) -> Option<u64> {
     let device = fs::metadata(path).ok()?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let link = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
     let name = link.file_name()?;
-    let folder = |kind: &&str| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok();
-    LISTED_IN_SYSFS.iter().find_map(folder).map(|folder| folder.ino())
+    let dir = |kind: &&str| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok();
+    LISTED_IN_SYSFS.iter().find_map(dir).map(|dir| dir.ino())
 }
 
 /// The file system of the machine.
@@ -51,14 +51,14 @@ impl Disk for FsDisk {
     }
 
     fn file_id(&self, path: &Path) -> Option<String> {
-        // The number of a removed file is soon given to another one; the time of its birth is not.
+        // Inode numbers are reused quickly, so the id also includes the creation time.
         let metadata = fs::metadata(path).ok()?;
-        let born = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
-        Some(format!("{}.{}", metadata.ino(), born.as_nanos()))
+        let created_at = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+        Some(format!("{}.{}", metadata.ino(), created_at.as_nanos()))
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {
-        // A snapshot of btrfs and a clone of ZFS have an id of their own; the image of a block device has that of its origin.
+        // A btrfs snapshot or a ZFS clone has a new fsid. An image of a block device keeps the fsid of its origin.
         let file_system = rustix::fs::statvfs(path).ok()?.f_fsid;
         Some(format!("{file_system:x}.{}", superblock(path).unwrap_or_default()))
     }
@@ -74,7 +74,7 @@ impl Disk for FsDisk {
             let size_bytes = if is_dir { 0 } else { entry.metadata()?.len() };
             Ok(DirEntry { name: entry.file_name().to_string_lossy().into_owned(), is_dir, size_bytes })
         };
-        // A file that went away meanwhile is not there.
+        // Skip files that were removed during the listing.
         let is_there = |entry: &io::Result<DirEntry>| !matches!(entry, Err(error) if error.kind() == io::ErrorKind::NotFound);
         fs::read_dir(path)?.map(describe).filter(is_there).collect()
     }
@@ -96,7 +96,7 @@ impl Disk for FsDisk {
     }
 
     fn sync_all(&self, path: &Path) -> io::Result<()> {
-        // Linux since 5.8 reports a write that failed since somebody was told last.
+        // Since Linux 5.8, syncfs reports write errors that have not been reported yet.
         Ok(rustix::fs::syncfs(File::open(path)?)?)
     }
 }
@@ -142,7 +142,7 @@ impl DiskFile for FsFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        // Some file systems (ext4) write a file that was cut to nothing as it is closed, even one that was empty.
+        // Some file systems (ext4) flush a file on close if it was truncated to zero, even if it was already empty.
         if self.len()? == length {
             return Ok(());
         }

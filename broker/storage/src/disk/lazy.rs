@@ -1,14 +1,13 @@
-//! A disk over another one that keeps few files open: a file is opened when it is first used and closed again when
-//! others are used more.
+//! A disk wrapper that limits the number of open files. A file is opened on first use, and closed again when other files are used
+//! more often.
 //!
-//! Which one is closed is found by going round: a file that was used since the last round stays for another. A slice on
-//! its way to a socket holds its file open by itself. An open file keeps its contents when its name is removed or
-//! goes to another file, as on any disk; this one therefore opens a file before it takes its name away, and
-//! follows files and folders that are renamed. A handle never opens another file that has taken its name.
+//! Eviction uses the clock algorithm: a file that was used since the last sweep stays open for one more. A slice that is being
+//! sent to a socket keeps its file open by itself. On any disk, an open file stays readable after it is removed or replaced. To
+//! preserve this, the wrapper opens a file before its name is removed, and tracks renames of files and directories. A handle
+//! never opens a different file that has taken its name.
 //!
-//! Closing a file with unsynced writes loses nothing: they are the inode's, and where the kernel fails to write them,
-//! it tells the next sync of the file, through whichever descriptor (Linux since 4.16), unless it has forgotten the inode
-//! in between.
+//! Closing a file with unsynced writes loses nothing, because the writes belong to the inode. If writeback fails, the kernel
+//! reports the error to the next sync on any descriptor (since Linux 4.16), unless it has evicted the inode in between.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
@@ -23,7 +22,7 @@ use milena_protocol::{Records, Timestamp};
 use super::{DirEntry, Disk, DiskFile, Open};
 use crate::error::StorageError;
 
-/// A disk that keeps few files open. Clones share them.
+/// A disk that limits the number of open files. Clones share the files.
 #[derive(Debug, Clone)]
 pub struct LazyDisk(Arc<Shared>);
 
@@ -32,20 +31,21 @@ pub struct LazyDisk(Arc<Shared>);
 struct Shared {
     disk: Arc<dyn Disk>,
     open_files_max: usize,
-    /// Every file that somebody holds, by its name of now: as text, which is compared several times as fast as a path.
+    /// All files that have a handle, by current path. The key is a string because strings compare several times faster than
+    /// paths.
     files: Mutex<BTreeMap<OsString, Weak<LazyFile>>>,
-    /// The open ones, the next to be looked at first.
+    /// The open files, with the next eviction candidate first.
     open: Mutex<VecDeque<Weak<LazyFile>>>,
 }
 
 impl LazyDisk {
-    /// Over `disk`, with at most `open_files_max` files open, besides those that are in use at the moment.
+    /// Wraps `disk`. At most `open_files_max` files stay open, in addition to those currently in use.
     pub fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
         let (files, open) = (Mutex::default(), Mutex::default());
         Self(Arc::new(Shared { disk, open_files_max, files, open }))
     }
 
-    /// The file that has this name, for as long as somebody holds it. Made known if it is not.
+    /// Returns the existing handle for `path`, or registers a new one.
     fn file(&self, path: &Path) -> Arc<LazyFile> {
         let mut files = lock(&self.0.files);
         if let Some(file) = files.get(path.as_os_str()).and_then(Weak::upgrade) {
@@ -63,17 +63,17 @@ impl LazyDisk {
         file
     }
 
-    /// The files that have this name or lie in the folder of this name.
+    /// Returns the handles for `path` itself and for all files below it.
     fn files_in(&self, path: &Path) -> Vec<Arc<LazyFile>> {
         let files = lock(&self.0.files);
-        let folder = path.join("").into_os_string();
-        let is_inside = |name: &OsString| name.as_encoded_bytes().starts_with(folder.as_encoded_bytes());
-        let inside = files.range(folder.clone()..).take_while(|(name, _)| is_inside(name));
+        let dir = path.join("").into_os_string();
+        let is_inside = |name: &OsString| name.as_encoded_bytes().starts_with(dir.as_encoded_bytes());
+        let inside = files.range(dir.clone()..).take_while(|(name, _)| is_inside(name));
         let itself = files.get(path.as_os_str());
         itself.into_iter().chain(inside.map(|(_, file)| file)).filter_map(Weak::upgrade).collect()
     }
 
-    /// To be called before the name goes to nobody or to another file.
+    /// Pins the file at `path` open. Call this before the file is removed or replaced.
     fn keep_open(&self, path: &Path) {
         let file = lock(&self.0.files).remove(path.as_os_str()).and_then(|file| file.upgrade());
         if let Some(file) = file {
@@ -163,17 +163,17 @@ impl Disk for LazyDisk {
     }
 }
 
-/// A file that is open or will be.
+/// A file handle that opens its file on demand.
 #[derive(Debug)]
 struct LazyFile {
     me: Weak<LazyFile>,
     shared: Arc<Shared>,
-    /// Its name of now. Held while the file is opened and while it is renamed.
+    /// The current path. Locked while the file is being opened or renamed.
     path: Mutex<PathBuf>,
     file: ArcSwapOption<Arc<dyn DiskFile>>,
-    /// Since it was looked at last.
+    /// Whether the file was used since the last eviction sweep.
     is_used: AtomicBool,
-    /// The name is gone: once closed, the file could not be opened again.
+    /// The file was removed or replaced, so it could not be reopened after closing.
     is_kept: AtomicBool,
 }
 
@@ -189,7 +189,7 @@ impl LazyFile {
         self.open_as(&path)
     }
 
-    /// Opens the file; the caller holds its name.
+    /// Opens the file. The caller must hold the `path` lock.
     fn open_as(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = &*self.file.load() {
             return Ok(Arc::clone(file));
@@ -207,7 +207,7 @@ impl LazyFile {
         self.is_used.store(true, Ordering::Relaxed);
         let mut open = lock(&self.shared.open);
         open.push_back(self.me.clone());
-        // Nobody is looked at more than twice, however busy the others are.
+        // Visit each file at most twice, so that the loop ends even if all files are in use.
         for _ in 0..2 * open.len() {
             if open.len() <= self.shared.open_files_max {
                 break;

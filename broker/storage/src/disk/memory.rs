@@ -1,9 +1,9 @@
-//! A disk in memory that knows what a crash may lose.
+//! An in-memory disk that models data loss in a crash.
 //!
-//! Names (created, renamed, removed) are durable at once and in order, as on a journaling file system. Contents are
-//! durable when synced; until then each write and each change of length may be lost on its own, a write may be torn, and
-//! of one over several pages any may be missing. [`MemDisk::crash`] yields the disk that a restarted machine finds. [`MemDisk::fail_after`] stops the disk at
-//! any step, so that a test can crash at every one of them.
+//! Creations, renames and removals are durable immediately and in order, as on a journaling file system. File contents are
+//! durable only after a sync. Until then, each write and each length change may be lost independently, a write may be partial,
+//! and any page of a multi-page write may be missing. [`MemDisk::crash`] returns the disk as it is after a restart.
+//! [`MemDisk::fail_after`] makes the disk fail at a chosen step, so that a test can crash at every step.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,34 +16,34 @@ use milena_protocol::{Records, Timestamp};
 use super::name::Name;
 use super::{DirEntry, Disk, DiskFile, Open};
 
-/// Between the number of a file and that of its copy.
+/// Added to a file's id to get the id of its copy.
 const COPY: u64 = 1 << 40;
-/// What the page cache writes at a time.
+/// The unit in which the page cache writes to disk.
 const PAGE_BYTES: usize = 4096;
 
-/// What is left of unsynced changes after a crash.
+/// Which unsynced changes survive a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survival {
-    /// Everything: the process died, the page cache did not.
+    /// All changes survive, as after a process crash.
     All,
-    /// Nothing.
+    /// No unsynced change survives.
     None,
-    /// Each change by the toss of a coin from this seed; a surviving write may be torn.
+    /// A random subset survives, chosen by this seed. A surviving write may be partial.
     Some(u64),
 }
 
-/// What a disk can be told to refuse.
+/// A kind of disk operation, for fault injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Call {
     /// Opening a file, whether it exists or not.
     Open,
     /// Writing to a file or changing its length.
     Write,
-    /// Making a file's contents, or a folder's names, durable.
+    /// Syncing a file or a directory.
     Sync,
-    /// Renaming a file or folder.
+    /// Renaming a file or directory.
     Rename,
-    /// Removing a file or folder.
+    /// Removing a file or directory.
     Remove,
 }
 
@@ -53,11 +53,11 @@ pub struct MemDisk(pub(super) Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// `None` is a folder.
+    /// All paths. `None` marks a directory.
     pub(super) names: BTreeMap<Name, Option<Arc<Mutex<Contents>>>>,
-    /// How often the machine lost what was not synced.
+    /// The number of machine crashes, which lose unsynced writes.
     boots: u64,
-    /// How often each folder got a volume.
+    /// How many times a volume was mounted at each directory.
     pub(super) mounts: BTreeMap<PathBuf, u64>,
     files_made: u64,
     changes: u64,
@@ -65,19 +65,19 @@ pub(super) struct State {
     opens: u64,
     open_files: u64,
     bytes_read: u64,
-    /// Errors by the call that ends with them.
+    /// The injected error number for each kind of operation.
     refused: BTreeMap<Call, i32>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Contents {
     durable: Vec<u8>,
-    /// Since the last sync, in order.
+    /// The changes since the last sync, in order.
     pending: Vec<Change>,
     current: Vec<u8>,
-    /// As it was set; there is no clock.
+    /// The value from `set_modified`. This disk has no clock.
     modified: Option<Timestamp>,
-    /// How many files were made before it.
+    /// The file id: the number of files that were created before this one.
     number: u64,
 }
 
@@ -93,7 +93,7 @@ impl MemDisk {
         Self::default()
     }
 
-    /// How many changes (writes, syncs, names) were made so far.
+    /// Returns the number of changes so far: writes, syncs and directory changes.
     pub fn changes(&self) -> u64 {
         lock(&self.0).changes
     }
@@ -113,38 +113,38 @@ impl MemDisk {
         lock(&self.0).open_files
     }
 
-    /// Lets `changes` more changes through; the next one, and all after it, fail. A write that fails is done by half.
+    /// Allows `changes` more changes, and fails all later ones. A failing write stores half of its bytes.
     pub fn fail_after(&self, changes: u64) {
         let mut state = lock(&self.0);
         state.changes_max = Some(state.changes + changes);
     }
 
-    /// Lets every `call` fail with this error number of the system, until told otherwise by `None`.
+    /// Makes every `call` fail with the OS error `errno`. `None` removes the fault.
     pub fn refuse(&self, call: Call, errno: Option<i32>) {
-        let refused = &mut lock(&self.0).refused;
+        let errors = &mut lock(&self.0).refused;
         match errno {
-            Some(errno) => drop(refused.insert(call, errno)),
-            None => drop(refused.remove(&call)),
+            Some(errno) => drop(errors.insert(call, errno)),
+            None => drop(errors.remove(&call)),
         }
     }
 
-    /// The disk as a restart finds it. This one stays as it is.
+    /// Returns a copy of the disk as it would be after a crash and restart. This disk is unchanged.
     #[must_use]
     pub fn crash(&self, survival: Survival) -> Self {
         let state = lock(&self.0);
-        let mut coin = Coin(if let Survival::Some(seed) = survival { seed } else { 0 });
+        let mut random = Coin(if let Survival::Some(seed) = survival { seed } else { 0 });
         let names = state
             .names
             .iter()
             .map(|(path, file)| {
                 let file =
-                    file.as_ref().map(|file| Arc::new(Mutex::new(lock(file).crash(survival, &mut coin))));
+                    file.as_ref().map(|file| Arc::new(Mutex::new(lock(file).crash(survival, &mut random))));
                 (path.clone(), file)
             })
             .collect();
         let boots = state.boots + u64::from(survival != Survival::All);
-        let (mounts, files_made) = (state.mounts.clone(), state.files_made);
-        Self(Arc::new(Mutex::new(State { names, boots, mounts, files_made, ..State::default() })))
+        let (mounts, files_created) = (state.mounts.clone(), state.files_made);
+        Self(Arc::new(Mutex::new(State { names, boots, mounts, files_made: files_created, ..State::default() })))
     }
 }
 
@@ -157,7 +157,7 @@ impl State {
         self.refused.get(&call).map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(*errno)))
     }
 
-    /// Counts a change, or refuses it.
+    /// Counts a change, or fails it if a fault is injected.
     fn change(&mut self, call: Call) -> io::Result<()> {
         self.allow(call)?;
         if self.changes_max.is_some_and(|max| self.changes >= max) {
@@ -169,7 +169,7 @@ impl State {
 }
 
 impl Contents {
-    /// The file has these contents, and is another one.
+    /// Turns the file into a synced copy: the same contents with a different file id.
     pub(super) fn written_anew(&mut self) {
         self.number += COPY;
         self.sync();
@@ -185,21 +185,21 @@ impl Contents {
         self.pending.clear();
     }
 
-    fn crash(&self, survival: Survival, coin: &mut Coin) -> Self {
+    fn crash(&self, survival: Survival, random: &mut Coin) -> Self {
         let durable = match survival {
             Survival::All => self.current.clone(),
             Survival::None => self.durable.clone(),
             Survival::Some(_) => {
                 let mut bytes = self.durable.clone();
                 for change in &self.pending {
-                    match (coin.toss(4), change) {
+                    match (random.toss(4), change) {
                         (0, _) => {}
                         (1, Change::Write { position, bytes: written }) => {
-                            let torn = written[..coin.toss(written.len() as u64 + 1) as usize].to_vec();
+                            let torn = written[..random.toss(written.len() as u64 + 1) as usize].to_vec();
                             apply(&mut bytes, &Change::Write { position: *position, bytes: torn });
                         }
                         (2, Change::Write { position, bytes: written }) => {
-                            for page in pages(*position, written).filter(|_| coin.toss(2) == 0) {
+                            for page in pages(*position, written).filter(|_| random.toss(2) == 0) {
                                 apply(&mut bytes, &page);
                             }
                         }
@@ -213,7 +213,7 @@ impl Contents {
     }
 }
 
-/// The parts of a write that go to the disk one by one, in any order.
+/// Splits a write into pages, which may reach the disk independently and in any order.
 fn pages(position: usize, written: &[u8]) -> impl Iterator<Item = Change> {
     let end = position + written.len();
     let starts = std::iter::successors(Some(position), |start| Some((start / PAGE_BYTES + 1) * PAGE_BYTES));
@@ -236,7 +236,7 @@ fn apply(bytes: &mut Vec<u8>, change: &Change) {
     }
 }
 
-/// A small generator, good enough to vary which writes survive.
+/// A small random number generator that selects the surviving writes.
 struct Coin(u64);
 
 impl Coin {
@@ -283,7 +283,7 @@ impl Disk for MemDisk {
 
     fn mount_id(&self, path: &Path) -> Option<String> {
         let state = lock(&self.0);
-        Some(path.ancestors().find_map(|folder| state.mounts.get(folder)).unwrap_or(&0).to_string())
+        Some(path.ancestors().find_map(|dir| state.mounts.get(dir)).unwrap_or(&0).to_string())
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -292,8 +292,8 @@ impl Disk for MemDisk {
             return Ok(());
         }
         state.change(Call::Write)?;
-        for folder in path.ancestors() {
-            state.names.entry(Name::new(folder)).or_insert(None);
+        for dir in path.ancestors() {
+            state.names.entry(Name::new(dir)).or_insert(None);
         }
         Ok(())
     }
@@ -303,11 +303,11 @@ impl Disk for MemDisk {
         if !matches!(state.names.get(&Name::new(path)), Some(None)) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let folder = Name::new(path);
-        let below = state.names.range(&folder..).take_while(|(name, _)| name.starts_with(&folder));
+        let dir = Name::new(path);
+        let below = state.names.range(&dir..).take_while(|(name, _)| name.starts_with(&dir));
         Ok(below
             .filter_map(|(name, file)| {
-                let name = name.child_of(&folder)?.to_owned();
+                let name = name.child_of(&dir)?.to_owned();
                 let size_bytes = file.as_ref().map_or(0, |file| lock(file).current.len() as u64);
                 Some(DirEntry { name, is_dir: file.is_none(), size_bytes })
             })
@@ -342,8 +342,8 @@ impl Disk for MemDisk {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = lock(&self.0);
         state.change(Call::Remove)?;
-        let folder = Name::new(path);
-        state.names.retain(|name, _| !name.starts_with(&folder));
+        let dir = Name::new(path);
+        state.names.retain(|name, _| !name.starts_with(&dir));
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
-/// Each component is followed by a zero byte, so names are ordered as paths are, and a prefix is an ancestor.
+/// Each component is followed by a zero byte, so names sort like paths, and a byte prefix is an ancestor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(Vec<u8>);
 
@@ -23,7 +23,7 @@ impl Name {
         self.0.starts_with(&ancestor.0)
     }
 
-    /// The same name below `to` instead of its ancestor `from`.
+    /// Returns this name with the ancestor `from` replaced by `to`.
     pub(super) fn moved(&self, from: &Self, to: &Self) -> Self {
         Self([&to.0, &self.0[from.0.len()..]].concat())
     }

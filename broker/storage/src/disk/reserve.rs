@@ -1,8 +1,8 @@
-//! Disk space that only one log can use: the metadata log, when partitions have filled its file system.
+//! Reserved disk space for the metadata log, for when partitions have filled its file system.
 //!
-//! The broker exits if it cannot append to the metadata log, and a broker that has exited serves no reads and runs no
-//! retention. A file of allocated blocks therefore holds some space. A call on the metadata log that fails with ENOSPC shrinks
-//! that file and is repeated. The file grows again before the next call that finds free space.
+//! The broker exits if it cannot append to the metadata log, and then it can neither serve reads nor run retention. A
+//! preallocated file therefore reserves some space. If a call on the metadata log fails with ENOSPC, the file is shrunk and the
+//! call is retried. Once space is free, the file grows again before the next call.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,7 +17,7 @@ use super::{DirEntry, Disk, DiskFile, FsDisk, Open};
 
 const RESERVE_FILE: &str = ".milena_reserve";
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
-/// The reserve takes at most one byte in this many of its file system.
+/// The reserve is at most the file system's size divided by this value.
 const VOLUME_DIVISOR: u64 = 64;
 /// The space that is released at once. It is less than a full log directory needs to accept appends again.
 const STEP_BYTES: u64 = 64 << 10;
@@ -30,7 +30,8 @@ pub struct ReservingDisk {
 }
 
 impl ReservingDisk {
-    /// Reserves space in `log_dir` for the files that `may_use_reserve`, from the first write to one of them on.
+    /// Reserves space in `log_dir` for the files that `may_use_reserve` accepts. The space is allocated on the first write to one
+    /// of them.
     pub fn new(log_dir: &Path, may_use_reserve: fn(&Path) -> bool) -> Self {
         let reserve = Reserve { path: log_dir.join(RESERVE_FILE), is_complete: Mutex::new(false) };
         Self { may_use_reserve, reserve: Arc::new(reserve) }
@@ -45,7 +46,7 @@ struct Reserve {
 }
 
 impl Reserve {
-    /// Repeats `call` while it finds no space and the reserve has some.
+    /// Runs `call`. While it fails for lack of space, releases part of the reserve and retries.
     fn provide_for<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         self.refill();
         loop {
@@ -56,13 +57,13 @@ impl Reserve {
         }
     }
 
-    /// The next call repeats a failed attempt.
+    /// Grows the reserve if it is below its full size. Errors are ignored, because the next call tries again.
     fn refill(&self) {
         let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
         *is_complete = *is_complete || self.grow().unwrap_or(false);
     }
 
-    /// Takes free space, except for one step. Returns whether the file can grow no further.
+    /// Grows the file, leaving `STEP_BYTES` free on the volume. Returns whether the file can grow no further.
     fn grow(&self) -> io::Result<bool> {
         let file = self.open()?;
         let volume = rustix::fs::fstatvfs(&file)?;
@@ -70,9 +71,9 @@ impl Reserve {
         let full_size = (bytes(volume.f_blocks) / VOLUME_DIVISOR).min(RESERVE_BYTES_MAX);
         // A copy of the file can be sparse.
         let metadata = file.metadata()?;
-        let held = metadata.len().min(metadata.blocks() * 512);
-        let size = full_size.min(held.saturating_add(bytes(volume.f_bavail).saturating_sub(STEP_BYTES)));
-        if size > held {
+        let reserved_bytes = metadata.len().min(metadata.blocks() * 512);
+        let size = full_size.min(reserved_bytes.saturating_add(bytes(volume.f_bavail).saturating_sub(STEP_BYTES)));
+        if size > reserved_bytes {
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
                 Err(rustix::io::Errno::OPNOTSUPP) => return Ok(true),
                 allocated => allocated?,
@@ -86,11 +87,11 @@ impl Reserve {
         let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
         *is_complete = false;
         let file = self.open()?;
-        let held = file.metadata()?.len();
-        file.set_len(held.saturating_sub(STEP_BYTES))?;
+        let reserved_bytes = file.metadata()?.len();
+        file.set_len(reserved_bytes.saturating_sub(STEP_BYTES))?;
         // Some file systems reuse the blocks only after their journal has recorded the truncation.
         file.sync_all()?;
-        Ok(held > 0)
+        Ok(reserved_bytes > 0)
     }
 
     fn open(&self) -> io::Result<File> {
@@ -158,7 +159,7 @@ impl Disk for ReservingDisk {
     }
 }
 
-/// A write names its position, so it can be repeated. A failed sync cannot.
+/// Retries writes with the reserve, which is safe because each write has an explicit position. A failed sync is not retried.
 #[derive(Debug)]
 struct ReservingFile {
     file: Arc<dyn DiskFile>,

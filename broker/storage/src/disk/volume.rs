@@ -1,4 +1,4 @@
-//! Disks that are taken out of a [`MemDisk`], come back, or come back as they were some time ago.
+//! Simulated volumes of a [`MemDisk`], which tests can unmount, mount again, or restore to an earlier state.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,35 +8,35 @@ use super::MemDisk;
 use super::memory::{Contents, lock};
 use super::name::Name;
 
-/// Everything below a folder, by names within it.
+/// A snapshot of everything below a directory, by relative path.
 #[derive(Debug, Clone)]
 pub struct Volume(BTreeMap<PathBuf, Option<Contents>>);
 
 impl MemDisk {
-    /// What is below `folder` now.
-    pub fn volume(&self, folder: &Path) -> Volume {
-        let (state, folder) = (lock(&self.0), Name::new(folder));
+    /// Returns a snapshot of everything below the directory.
+    pub fn volume(&self, dir: &Path) -> Volume {
+        let (state, dir) = (lock(&self.0), Name::new(dir));
         let inside = state.names.iter().filter_map(|(name, file)| {
-            Some((name.below(&folder)?, file.as_ref().map(|file| lock(file).clone())))
+            Some((name.below(&dir)?, file.as_ref().map(|file| lock(file).clone())))
         });
         Volume(inside.collect())
     }
 
-    /// Puts `volume` in place of everything below `folder`; nothing where there is none.
-    pub fn mount(&self, folder: &Path, volume: Option<&Volume>) {
-        let (mut state, root) = (lock(&self.0), Name::new(folder));
+    /// Replaces everything below the directory with `volume`. With `None`, the directory becomes empty.
+    pub fn mount(&self, dir: &Path, volume: Option<&Volume>) {
+        let (mut state, root) = (lock(&self.0), Name::new(dir));
         state.names.retain(|name, _| !name.starts_with(&root));
         state.names.insert(root, None);
-        *state.mounts.entry(folder.to_owned()).or_default() += 1;
+        *state.mounts.entry(dir.to_owned()).or_default() += 1;
         for (name, file) in volume.iter().flat_map(|volume| &volume.0) {
             let file = file.clone().map(|file| Arc::new(Mutex::new(file)));
-            state.names.insert(Name::new(&folder.join(name)), file);
+            state.names.insert(Name::new(&dir.join(name)), file);
         }
     }
 }
 
 impl Volume {
-    /// The same files written anew, as a backup brings them.
+    /// Returns the same contents with new file ids, as if restored from a backup.
     #[must_use]
     pub fn copied(mut self) -> Self {
         self.0.values_mut().flatten().for_each(Contents::written_anew);
@@ -51,17 +51,17 @@ mod tests {
 
     #[test]
     fn volume_comes_back_as_it_was_and_a_copy_has_other_files() {
-        let (disk, folder) = (MemDisk::new(), Path::new("/data"));
-        let file = folder.join("a/b");
-        disk.create_dir_all(&folder.join("a")).unwrap();
+        let (disk, dir) = (MemDisk::new(), Path::new("/data"));
+        let file = dir.join("a/b");
+        disk.create_dir_all(&dir.join("a")).unwrap();
         disk.replace(&file, b"old", true).unwrap();
-        let (volume, id) = (disk.volume(folder), disk.file_id(&file));
+        let (volume, id) = (disk.volume(dir), disk.file_id(&file));
         disk.replace(&file, b"new", true).unwrap();
-        disk.mount(folder, None);
-        assert_eq!(disk.list(folder).unwrap(), []);
-        disk.mount(folder, Some(&volume));
+        disk.mount(dir, None);
+        assert_eq!(disk.list(dir).unwrap(), []);
+        disk.mount(dir, Some(&volume));
         assert_eq!((disk.read(&file).unwrap(), disk.file_id(&file)), (b"old".to_vec(), id.clone()));
-        disk.mount(folder, Some(&volume.copied()));
+        disk.mount(dir, Some(&volume.copied()));
         assert_eq!(disk.read(&file).unwrap(), b"old");
         assert_ne!(disk.file_id(&file), id);
     }

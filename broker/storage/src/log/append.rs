@@ -1,4 +1,4 @@
-//! The one write path of a log. Leaders, followers and copies all append through [`Log::append_with`].
+//! The write path of a log. Leaders, followers and replica copies all append through [`Log::append_with`].
 //!
 //! | step | if it fails |
 //! |---|---|
@@ -21,9 +21,9 @@ use crate::producers::ProducerState;
 use crate::segment::{Indexer, Segment, SegmentEnd, batch_size};
 use crate::transactions::{Marker, OpenTransactions, is_transactional};
 
-/// The largest segment, in bytes: positions in the index are signed 32 bit numbers to Apache Kafka.
+/// Maximum size of a segment. Apache Kafka reads index positions as signed 32-bit numbers.
 const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
-/// The offsets that one segment, and therefore one append, can span.
+/// The maximum number of offsets that one segment, and therefore one append, can span.
 pub(super) const SEGMENT_OFFSETS_MAX: i64 = i32::MAX as i64;
 /// The largest offset. The distance to `i64::MAX` keeps sums of offsets and lengths from overflowing.
 pub(super) const OFFSET_MAX: Offset = Offset(i64::MAX - (1 << 40));
@@ -37,10 +37,10 @@ struct TransactionChanges {
 }
 
 impl Log {
-    /// [`Log::append_with`] for a log without producer state.
+    /// Like [`Log::append_with`], for a log without producer state.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Log::append_with`].
     pub fn append(&self, batches: &[Placed<'_>], now: Timestamp) -> Result<Appended, StorageError> {
         self.append_with(batches, now, &mut ())
     }
@@ -73,10 +73,10 @@ impl Log {
         }
         let (mut position, interval_bytes) = (active.end().position, writer.config.index_interval_bytes);
         let indexer = writer.indexer.as_mut().expect("the append was prepared");
-        for placed in batches {
-            let header = placed.header();
+        for assigned in batches {
+            let header = assigned.header();
             indexer.add(&active, position, &header, interval_bytes);
-            producers.apply(&header, Marker::from_batch(placed.batch));
+            producers.apply(&header, Marker::from_batch(assigned.batch));
             position += batch_size(&header);
         }
         let end_offset = last.end_offset();
@@ -85,8 +85,8 @@ impl Log {
         Ok(Appended { end_offset })
     }
 
-    /// Appends batches of another log, whose start may be inside its first batch. If this log is empty and ends there, it
-    /// takes the whole batch and keeps its start offset.
+    /// Appends batches copied from another log, whose start offset may be inside its first batch. If this log is empty and ends
+    /// at such an offset, it stores the whole batch and keeps its start offset.
     ///
     /// # Errors
     /// As [`Log::append_with`].
@@ -102,7 +102,7 @@ impl Log {
         else {
             return self.append_with(batches, now, producers);
         };
-        // A stored recovery point covers nothing of the batch, which ends after it.
+        // A stored recovery point is still valid: the batch ends after it, so it does not cover the batch.
         self.or_close(|| {
             self.truncate_fully(first.base_offset)?;
             let appended = self.append_with(batches, now, producers)?;
@@ -110,7 +110,7 @@ impl Log {
         })
     }
 
-    /// Does everything that can fail without a need to undo it. Returns the segment that takes the batches.
+    /// Runs the steps that need no undo if they fail. Returns the segment to append to.
     fn prepare(
         &self,
         writer: &mut Writer,
@@ -123,11 +123,11 @@ impl Log {
         self.sync_topic_id_once(writer)?;
         writer.indexer(&active)?;
         if writer.transactions.is_none()
-            && batches.iter().any(|placed| is_transactional(placed.batch.header()))
+            && batches.iter().any(|assigned| is_transactional(assigned.batch.header()))
         {
             self.replay_into(writer, &mut ())?;
         }
-        let bytes: u64 = batches.iter().map(|placed| placed.batch.size_bytes() as u64).sum();
+        let bytes: u64 = batches.iter().map(|assigned| assigned.batch.size_bytes() as u64).sum();
         if let Some(base_offset) = self.base_of_next_segment(writer, &active, batches, now) {
             active = self.roll(writer, base_offset, now, producers)?;
         }
@@ -149,19 +149,19 @@ impl Log {
     }
 
     fn check_offsets(&self, mut end: Offset, batches: &[Placed<'_>]) -> Result<(), StorageError> {
-        for placed in batches {
-            let is_valid = (end..OFFSET_MAX).contains(&placed.base_offset)
-                && placed.batch.header().last_offset_delta >= 0
-                && placed.end_offset() - batches[0].base_offset <= SEGMENT_OFFSETS_MAX;
+        for assigned in batches {
+            let is_valid = (end..OFFSET_MAX).contains(&assigned.base_offset)
+                && assigned.batch.header().last_offset_delta >= 0
+                && assigned.end_offset() - batches[0].base_offset <= SEGMENT_OFFSETS_MAX;
             if !is_valid {
-                return Err(self.out_of_range(placed.base_offset));
+                return Err(self.out_of_range(assigned.base_offset));
             }
-            end = placed.end_offset();
+            end = assigned.end_offset();
         }
         Ok(())
     }
 
-    /// The batches come last, so a batch in the file always has its epoch and its abort, unless the power fails.
+    /// Writes the batches last. Unless the power fails, a batch on disk therefore always has its epoch and aborted index entries.
     fn write(
         &self,
         writer: &mut Writer,
@@ -192,20 +192,20 @@ impl Placed<'_> {
         self.base_offset + (i64::from(self.batch.header().last_offset_delta) + 1)
     }
 
-    /// The header as it is written.
+    /// Returns the header with the assigned offset and epoch.
     fn header(&self) -> BatchHeader {
         BatchHeader { base_offset: self.base_offset, leader_epoch: self.leader_epoch, ..*self.batch.header() }
     }
 }
 
 impl Writer {
-    /// The state of the active segment. Checks its end if the start did not read it.
+    /// Returns the indexer of the active segment. If startup did not read the segment's end, reads and verifies it now.
     pub(super) fn indexer(&mut self, active: &Segment) -> Result<&mut Indexer, StorageError> {
         if self.indexer.is_none() {
             let end = active.end();
             let (indexer, found) = Indexer::at_end(active, end.position)?;
             if found != end {
-                let reason = format!("it ends at offset {}, not at {}", found.offset, end.offset);
+                let reason = format!("the segment ends at offset {}, expected {}", found.offset, end.offset);
                 return Err(StorageError::corrupt(&active.path, end.position.into(), reason));
             }
             self.indexer = Some(indexer);
@@ -216,10 +216,10 @@ impl Writer {
 
 fn apply(open: &mut OpenTransactions, batches: &[Placed<'_>]) -> TransactionChanges {
     let mut changes = TransactionChanges::default();
-    for placed in batches.iter().filter(|placed| is_transactional(placed.batch.header())) {
-        let header = placed.header();
+    for assigned in batches.iter().filter(|assigned| is_transactional(assigned.batch.header())) {
+        let header = assigned.header();
         changes.undo.push((header.producer_id, open.first_offset(header.producer_id)));
-        changes.aborted.extend(open.apply(&header, Marker::from_batch(placed.batch)));
+        changes.aborted.extend(open.apply(&header, Marker::from_batch(assigned.batch)));
     }
     changes
 }
@@ -237,11 +237,12 @@ fn undo(
     if !changes.aborted.is_empty() {
         active.aborted.truncate(active.aborted.len())?;
     }
-    // Without a descriptor no byte of a batch was written.
+    // If the file could not be opened, no batch data was written.
     if !error.is_out_of_files() {
         active.cut_to_end()?;
         if batches.len() > 1 {
-            // The write may have left whole batches. A power loss must not bring them back in place of later ones.
+            // The write may have left complete batches. Sync the truncation, so that a power loss cannot restore them in place of
+            // later ones.
             active.sync()?;
         }
     }
@@ -250,16 +251,16 @@ fn undo(
 
 fn write_batches(active: &Segment, batches: &[Placed<'_>]) -> Result<(), StorageError> {
     let position = active.end().position;
-    if let [placed] = batches {
-        let stamp = placed.batch.stamp(placed.base_offset, placed.leader_epoch);
-        return active.write(&[&stamp, &placed.batch.bytes()[STAMP_BYTES..]], position);
+    if let [assigned] = batches {
+        let stamp = assigned.batch.stamp(assigned.base_offset, assigned.leader_epoch);
+        return active.write(&[&stamp, &assigned.batch.bytes()[STAMP_BYTES..]], position);
     }
     let stamps: Vec<[u8; STAMP_BYTES]> =
-        batches.iter().map(|placed| placed.batch.stamp(placed.base_offset, placed.leader_epoch)).collect();
+        batches.iter().map(|assigned| assigned.batch.stamp(assigned.base_offset, assigned.leader_epoch)).collect();
     let parts: Vec<&[u8]> = batches
         .iter()
         .zip(&stamps)
-        .flat_map(|(placed, stamp)| [&stamp[..], &placed.batch.bytes()[STAMP_BYTES..]])
+        .flat_map(|(assigned, stamp)| [&stamp[..], &assigned.batch.bytes()[STAMP_BYTES..]])
         .collect();
     active.write(&parts, position)
 }

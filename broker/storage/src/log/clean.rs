@@ -1,20 +1,25 @@
-//! Compaction: of each key only the last record stays, at its offset (KIP-280's default strategy, KIP-534).
+//! Compaction: keeps only the latest record of each key, at its original offset (KIP-280's default strategy, KIP-534).
 //!
-//! | step | call | names in the folder |
+//! | step | call | files in the directory |
 //! |---|---|---|
-//! | read the dirty part, note where each key was written last | [`Log::cleaning`] | - |
-//! | group finished segments so that each group becomes one | [`Cleaning::next_group`] | - |
-//! | begin the group's segment | [`Log::begin_cleaned`] | `.log.cleaned`, `.index.cleaned` ... |
-//! | write what stays of the group into it | [`Cleaning::fill`] | - |
-//! | put it in the place of the group | [`Log::swap`] | `.cleaned` -> `.swap` -> live; the old ones `.deleted` |
+//! | read the dirty range and record the latest offset of each key | [`Log::cleaning`] | - |
+//! | group the inactive segments; each group becomes one segment | [`Cleaning::next_group`] | - |
+//! | create the group's new segment | [`Log::begin_cleaned`] | `.log.cleaned`, `.index.cleaned` ... |
+//! | write the group's retained records to it | [`Cleaning::fill`] | - |
+//! | replace the group with it | [`Log::swap`] | `.cleaned` -> `.swap` -> live; the old ones `.deleted` |
 //!
-//! The owner decides when, from where to where, and may stop it at any point: what is not swapped is thrown away. It
-//! keeps the folder while names change in it; the long steps hold nothing, and reads and appends go on meanwhile. A
-//! reader sees the old segments or the new one, which hold the same records where it matters.
+//! The owner chooses the time and the range, and may stop at any point. Output that was not swapped in is discarded. The owner
+//! must keep the directory in place during the steps that create or rename files. The long steps hold no lock, so reads and
+//! appends continue. A reader sees either the old segments or the new one, and both contain every record that must be retained.
 //!
-//! Kept always: records at or after the end of the cleaning, the last batch of each producer and the last batch of the
-//! cleaned part (emptied, for their sequences and offsets), markers of transactions that still have records,
-//! tombstones and other markers until their delete horizon. Source: `Cleaner` of Apache Kafka.
+//! Compaction always retains:
+//!
+//! - records at or after the end of the cleaned range,
+//! - the last batch of each producer and of the cleaned range (possibly emptied), to preserve sequences and offsets,
+//! - markers of transactions that still have records,
+//! - tombstones and other markers, until their delete horizon.
+//!
+//! Source: `Cleaner` of Apache Kafka.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -38,74 +43,76 @@ use keys::KeyTable;
 pub use output::Cleaned;
 use transactions::{Fate, Transactions};
 
-/// The offsets whose aborted transactions are in memory at a time.
+/// The size of the offset window whose aborted transactions are loaded into memory at a time.
 const ABORTED_WINDOW_OFFSETS: i64 = 16_384;
 
-/// The last thing that an idempotent producer wrote, which must stay for its next sequence to be checked.
+/// The last batch of an idempotent producer. Compaction retains it, so that the producer's next sequence can be validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastBatch {
     /// The offset of its last record.
     Data(Offset),
-    /// Nothing but a marker, of this epoch.
+    /// The producer has only a transaction marker, with this epoch.
     Marker(ProducerEpoch),
 }
 
-/// What a cleaning keeps and what it may use.
+/// The retention settings and memory limits of a compaction.
 #[derive(Debug, Clone)]
 pub struct CleanRules {
-    /// The clock, for delete horizons.
+    /// The current time, for delete horizons.
     pub now: Timestamp,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// Every producer that is remembered.
+    /// The last batch of every producer in the producer state.
     pub producers: HashMap<ProducerId, LastBatch>,
-    /// Memory of the table of keys, in bytes.
+    /// Maximum memory of the key table, in bytes.
     pub table_bytes_max: u64,
-    /// The share of the table that may be in use.
+    /// The maximum load factor of the key table.
     pub table_load_factor: f64,
 }
 
-/// Told of bytes before they are worked on; it may take its time, and false ends the cleaning.
+/// Called with a byte count before those bytes are processed. It may sleep to throttle the compaction, or return false to cancel
+/// it.
 pub type Pace<'a> = dyn FnMut(u64) -> bool + 'a;
 
-/// A cleaning of one log.
+/// One compaction run on one log.
 #[derive(Debug)]
 pub struct Cleaning<'a> {
     log: &'a Log,
-    /// The segments when the cleaning began, without those that it has replaced.
+    /// The segments at the start of the run, except those that it has already replaced.
     segments: Arc<Vec<Arc<Segment>>>,
-    /// The truncations of the log until then.
+    /// The log's truncation count at the start of the run.
     truncations: u64,
     rules: CleanRules,
     keys: KeyTable,
     transactions: Transactions,
-    /// Where the cleanable part ends.
+    /// The end of the cleanable range.
     bound: Offset,
-    /// Where the part ends whose keys are in the table.
+    /// The end of the range whose keys are in the table.
     end: Offset,
     groups: VecDeque<Group>,
 }
 
-/// Neighbouring segments that become one.
+/// Adjacent segments that are compacted into one.
 #[derive(Debug, Clone)]
 pub struct Group {
     segments: Vec<Arc<Segment>>,
-    /// The base of the segment after them.
+    /// The base offset of the next segment.
     end: Offset,
-    /// A later truncation may have removed the records that replace those of the group.
+    /// The log's truncation count at the start of the run. A later truncation may remove the records that supersede this group's.
     truncations: u64,
 }
 
 impl Log {
-    /// Reads the records of `dirty`, whose end is the base of a segment that is not to be touched.
+    /// Starts a compaction by collecting the keys in `dirty`. The range must end at the base offset of a segment, which is left
+    /// unchanged.
     ///
     /// # Errors
-    /// Of the disk; `Corrupt`; `Interrupted` when `pace` says so.
+    /// Disk errors and `Corrupt`. `Interrupted` if the throttle callback returns false.
     pub fn cleaning(
         &self,
         dirty: std::ops::Range<Offset>,
         rules: CleanRules,
-        pace: &mut Pace<'_>,
+        throttle: &mut Pace<'_>,
     ) -> Result<Cleaning<'_>, StorageError> {
         let records = u64::try_from(dirty.end - dirty.start).unwrap_or(0);
         let keys = KeyTable::new(records, rules.table_bytes_max, rules.table_load_factor);
@@ -117,7 +124,7 @@ impl Log {
         };
         let mut cleaning =
             Cleaning { log: self, segments, truncations, rules, keys, transactions, bound, end, groups };
-        cleaning.collect_keys(dirty, pace)?;
+        cleaning.collect_keys(dirty, throttle)?;
         cleaning.transactions = Transactions::default();
         cleaning.group_segments();
         Ok(cleaning)
@@ -125,50 +132,50 @@ impl Log {
 }
 
 impl Cleaning<'_> {
-    /// Up to here the log is clean once every group is swapped. It is the start where the table has no room for the keys
-    /// of a single batch.
+    /// Returns the offset up to which the log is clean once all groups are swapped. It equals the start of the dirty range if the
+    /// key table cannot hold the keys of even one batch.
     pub fn end_offset(&self) -> Offset {
         self.end
     }
 
-    /// Number of keys in the dirty part.
+    /// Returns the number of keys in the dirty range.
     pub fn key_count(&self) -> usize {
         self.keys.len()
     }
 
-    /// The next segments to be made one.
+    /// Returns the next group of segments to compact.
     pub fn next_group(&mut self) -> Option<Group> {
         self.groups.pop_front()
     }
 
-    /// Writes what stays of `group` and makes it durable.
+    /// Writes the retained records of `group` to `cleaned`, and syncs it.
     ///
     /// # Errors
-    /// Of the disk; `Corrupt`; `Interrupted` when `pace` says so. The output is then of no use.
+    /// Disk errors and `Corrupt`. `Interrupted` if the throttle callback returns false. The output must then be discarded.
     pub fn fill(
         &mut self,
         group: &Group,
         cleaned: &mut Cleaned,
-        pace: &mut Pace<'_>,
+        throttle: &mut Pace<'_>,
     ) -> Result<(), StorageError> {
         // A replaced segment in the list would keep its files open and its disk space in use.
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
         for segment in &group.segments {
-            each_batch(segment, 0, pace, |position, batch| {
-                let fate = self.pass(segment, position, batch)?;
-                let kept = self
-                    .filter(batch, fate)
+            each_batch(segment, 0, throttle, |position, batch| {
+                let outcome = self.pass(segment, position, batch)?;
+                let retained = self
+                    .filter(batch, outcome)
                     .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
-                if let Fate::Aborts(aborted) = fate {
+                if let Fate::Aborts(aborted) = outcome {
                     cleaned.push_aborted(self.log, aborted)?;
                 }
-                kept.map_or(Ok(()), |kept| cleaned.push(&kept)).map(|()| true)
+                retained.map_or(Ok(()), |retained| cleaned.push(&retained)).map(|()| true)
             })?;
         }
         cleaned.finish(group.segments.last().and_then(|last| last.modified()))
     }
 
-    /// Passes through the next batch, after loading the aborted transactions that it can belong to.
+    /// Classifies the next batch, after loading the aborted transactions that it may belong to.
     fn pass(&mut self, segment: &Segment, position: u64, batch: &RecordBatch) -> Result<Fate, StorageError> {
         let header = batch.header();
         if header.last_offset() >= self.transactions.loaded_end {
@@ -181,7 +188,7 @@ impl Cleaning<'_> {
     fn collect_keys(
         &mut self,
         dirty: std::ops::Range<Offset>,
-        pace: &mut Pace<'_>,
+        throttle: &mut Pace<'_>,
     ) -> Result<(), StorageError> {
         let segments = self.segments.clone();
         for (index, segment) in segments.iter().enumerate() {
@@ -192,9 +199,9 @@ impl Cleaning<'_> {
             let from = segment.find(dirty.start.max(segment.base_offset), segment.end())?;
             let mut is_full = false;
             if let Some((position, _)) = from {
-                each_batch(segment, position, pace, |position, batch| {
-                    let fate = self.pass(segment, position, batch)?;
-                    let has_room = self.note_keys(batch, fate, dirty.start);
+                each_batch(segment, position, throttle, |position, batch| {
+                    let outcome = self.pass(segment, position, batch)?;
+                    let has_room = self.note_keys(batch, outcome, dirty.start);
                     is_full =
                         !has_room.map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
                     Ok(!is_full)
@@ -208,10 +215,10 @@ impl Cleaning<'_> {
         Ok(())
     }
 
-    /// False where there is no room for all keys of the batch.
-    fn note_keys(&mut self, batch: &RecordBatch, fate: Fate, start: Offset) -> Result<bool, BatchError> {
+    /// Adds the keys of the batch to the table. Returns false if they do not all fit.
+    fn note_keys(&mut self, batch: &RecordBatch, outcome: Fate, start: Offset) -> Result<bool, BatchError> {
         let header = batch.header();
-        if fate == Fate::Needed && !header.attributes.is_control() {
+        if outcome == Fate::Needed && !header.attributes.is_control() {
             for record in batch.records()? {
                 let record = record?;
                 let Some(key) = record.key.filter(|_| record.offset >= start) else { continue };
@@ -224,12 +231,12 @@ impl Cleaning<'_> {
         Ok(true)
     }
 
-    /// The part of a batch that stays.
-    fn filter(&self, batch: &RecordBatch, fate: Fate) -> Result<Option<RecordBatch>, BatchError> {
+    /// Returns the retained part of a batch.
+    fn filter(&self, batch: &RecordBatch, outcome: Fate) -> Result<Option<RecordBatch>, BatchError> {
         let header = *batch.header();
         let is_marker = header.attributes.is_control();
         let has_expired = header.attributes.has_delete_horizon() && header.base_timestamp <= self.rules.now;
-        let is_unneeded = fate == Fate::Unneeded;
+        let is_unneeded = outcome == Fate::Unneeded;
         let horizon = DeleteHorizon {
             at: Timestamp(self.rules.now.0.saturating_add(self.rules.delete_retention_ms)),
             always: is_unneeded && is_marker,
@@ -246,7 +253,7 @@ impl Cleaning<'_> {
         })
     }
 
-    /// Whether a record is the last of its key, and no tombstone whose time is over.
+    /// Returns whether a record is the latest for its key and is not an expired tombstone.
     fn keeps(&self, record: &Record, has_expired: bool) -> bool {
         if record.offset >= self.end {
             return true;
@@ -256,7 +263,7 @@ impl Cleaning<'_> {
         is_last && (record.value.is_some() || !has_expired)
     }
 
-    /// Whether a batch is needed without its records: its producer goes on after it, or the cleaned part ends with it.
+    /// Returns whether an empty batch must be retained, because it is the last batch of its producer or of the cleaned range.
     fn must_stay(&self, batch: &RecordBatch) -> bool {
         let header = batch.header();
         let is_last_of_producer = match self.rules.producers.get(&header.producer_id) {
@@ -300,13 +307,13 @@ impl Group {
         self.segments.first().map_or(self.end, |first| first.base_offset)
     }
 
-    /// Whether offsets below `end` can be written relative to the base.
+    /// Returns whether all offsets below `end` fit into 32 bits relative to the group's base offset.
     fn reaches(&self, end: Offset) -> bool {
         end - self.base_offset() <= i64::from(i32::MAX)
     }
 }
 
-/// Bytes of a segment's files.
+/// The sizes of a segment's files, in bytes.
 #[derive(Debug, Clone, Copy)]
 struct Size {
     log: u64,
@@ -338,12 +345,12 @@ impl Size {
     }
 }
 
-/// Shows every batch from `position` on to `see`, until it says false.
+/// Calls `visit` for every batch from `position` on, until it returns false.
 fn each_batch(
     segment: &Segment,
     position: u32,
-    pace: &mut Pace<'_>,
-    mut see: impl FnMut(u64, &RecordBatch) -> Result<bool, StorageError>,
+    throttle: &mut Pace<'_>,
+    mut visit: impl FnMut(u64, &RecordBatch) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
     let mut batches = BatchCheck::new(segment, position);
     let mut next = u64::from(position);
@@ -352,10 +359,10 @@ fn each_batch(
         let legacy =
             || StorageError::corrupt(&segment.path, at, "the message formats 0 and 1 cannot be compacted");
         let batch = batch.ok_or_else(legacy)?;
-        if !pace(batch.size_bytes() as u64) {
+        if !throttle(batch.size_bytes() as u64) {
             return Err(StorageError::Interrupted { path: segment.path.clone() });
         }
-        if !see(at, &batch)? {
+        if !visit(at, &batch)? {
             return Ok(());
         }
         next = at + batch.size_bytes() as u64;

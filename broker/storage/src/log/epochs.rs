@@ -1,4 +1,4 @@
-//! Which offset each leader epoch of the log began at (KIP-101, KIP-279), kept in `leader-epoch-checkpoint`.
+//! The start offset of each leader epoch of the log (KIP-101, KIP-279), stored in `leader-epoch-checkpoint`.
 //!
 //! ```text
 //! 0                 version
@@ -34,7 +34,7 @@ impl Log {
         self.epochs.load_full()
     }
 
-    /// The epoch of the last batch, if there is one.
+    /// Returns the epoch of the last batch, if any.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.load().last().map(|start| start.epoch)
     }
@@ -46,11 +46,12 @@ impl Log {
         count.checked_sub(1).and_then(|index| epochs.get(index)).map(|start| start.epoch)
     }
 
-    /// The largest epoch at or below `epoch` and the offset at which it ended, as OffsetForLeaderEpoch answers: the
-    /// log end offset for the newest epoch, `(-1, -1)` where the log knows nothing of it. An epoch before the first
-    /// ended where that begins, even a negative one other than -1, as in Kafka.
+    /// Returns the largest epoch at or below `epoch` and its end offset, as needed for OffsetForLeaderEpoch.
+    ///
+    /// The newest epoch ends at the log end offset. An unknown epoch gives `(-1, -1)`. An epoch older than the first one ends
+    /// where the first one starts. As in Kafka, this includes negative epochs other than -1.
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        // First: an append that begins an epoch notes it, and moves the end then.
+        // Read the log end first, because an append publishes a new epoch before it moves the end.
         let log_end = self.end_offset();
         let epochs = self.epochs.load();
         let count = epochs.partition_point(|start| start.epoch <= epoch);
@@ -70,11 +71,11 @@ impl Log {
         batches: &[Placed<'_>],
     ) -> Result<Option<Vec<EpochStart>>, StorageError> {
         let newest = self.last_epoch().unwrap_or(LeaderEpoch::NONE);
-        if !writer.has_stale_epochs && batches.iter().all(|placed| placed.leader_epoch <= newest) {
+        if !writer.has_stale_epochs && batches.iter().all(|assigned| assigned.leader_epoch <= newest) {
             return Ok(None);
         }
         let mut epochs = self.epochs.load().to_vec();
-        batches.iter().for_each(|placed| add(&mut epochs, placed.leader_epoch, placed.base_offset));
+        batches.iter().for_each(|assigned| add(&mut epochs, assigned.leader_epoch, assigned.base_offset));
         writer.has_stale_epochs = true;
         save(&*self.disk, &self.folder, &epochs, false)?;
         Ok(Some(epochs))
@@ -94,8 +95,8 @@ impl Log {
         self.write_stale_epochs(writer)
     }
 
-    /// Removes the epochs that ended before `start`, and lets the first one begin there. The file is written later: a full
-    /// disk has no space for it, and its additional lines are true.
+    /// Removes the epochs that ended before `start`, and moves the first epoch's start offset up to `start`. The file is written
+    /// later, because the disk may be full and its extra lines are still correct.
     pub(super) fn trim_epochs(&self, writer: &mut Writer, start: Offset) {
         let mut epochs = self.epochs.load().to_vec();
         let ended = epochs.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);
@@ -140,9 +141,9 @@ pub(super) fn add_recovered(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, ba
     add(epochs, epoch, base_offset);
 }
 
-/// The epochs of the file; `None` where it is absent or damaged, and they must be collected from the batches.
-pub(super) fn load(disk: &dyn Disk, folder: &Path) -> Result<Option<Vec<EpochStart>>, StorageError> {
-    let Some(lines) = checkpoint::read(disk, &folder.join(EPOCHS_FILE))? else { return Ok(None) };
+/// Reads the checkpoint file. Returns `None` if it is missing or damaged; the epochs must then be rebuilt from the batches.
+pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<EpochStart>>, StorageError> {
+    let Some(lines) = checkpoint::read(disk, &dir.join(EPOCHS_FILE))? else { return Ok(None) };
     let parse = |line: &String| {
         let (epoch, offset) = line.split_once(' ')?;
         Some(EpochStart {
@@ -156,13 +157,14 @@ pub(super) fn load(disk: &dyn Disk, folder: &Path) -> Result<Option<Vec<EpochSta
     Ok(epochs.filter(|epochs| epochs.windows(2).all(ascends)))
 }
 
-/// Durable before a recovery point moves beyond an epoch's start. Until then recovery finds the start in the batches.
+/// Writes the checkpoint file. It must be durable before the recovery point passes an epoch's start offset. Until then, recovery
+/// finds that offset in the batches.
 pub(super) fn save(
     disk: &dyn Disk,
-    folder: &Path,
+    dir: &Path,
     epochs: &[EpochStart],
     durable: bool,
 ) -> Result<(), StorageError> {
     let lines = epochs.iter().map(|start| format!("{} {}", start.epoch, start.start_offset));
-    checkpoint::write(disk, &folder.join(EPOCHS_FILE), lines, durable)
+    checkpoint::write(disk, &dir.join(EPOCHS_FILE), lines, durable)
 }

@@ -1,12 +1,12 @@
-//! What makes a log durable, and how far a crash makes the next start read.
+//! Makes a log durable, and advances the recovery point, which limits how much is read after a crash.
 //!
-//! | call | syncs | moves |
+//! | call | syncs | advances |
 //! |---|---|---|
-//! | [`Log::flush`] | records; of finished segments the indexes too | the durable end; the recovery point to the active segment |
+//! | [`Log::flush`] | records, and the indexes of inactive segments | the durable end; the recovery point to the active segment |
 //! | [`Log::checkpoint`] | the active segment's indexes as well | the recovery point to the end |
 //!
-//! A recovery point promises more than records: the start after a crash trusts the indexes, epochs and producer
-//! snapshots below it.
+//! The recovery point covers more than records: after a crash, recovery also trusts the indexes, epochs and producer snapshots
+//! below it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,17 +18,17 @@ use crate::error::{Context, StorageError};
 use crate::segment::Segment;
 
 impl Log {
-    /// The records below are durable.
+    /// Returns the offset below which all records are durable.
     pub fn durable_end(&self) -> Offset {
         Offset(self.durable_end.load(Ordering::Acquire))
     }
 
-    /// Where the start after a crash begins to read, if this is given to it.
+    /// Returns the offset at which recovery can start after a crash. The caller stores it and passes it to [`Log::open`].
     pub fn recovery_point(&self) -> Offset {
         Offset(self.recovery_point.load(Ordering::Acquire))
     }
 
-    /// Bytes of the active segment that the start after a crash would have to read.
+    /// Returns how many bytes of the active segment recovery would have to read after a crash.
     pub fn unchecked_bytes(&self) -> u32 {
         self.segments.load().last().map_or(0, |active| active.unchecked_bytes())
     }
@@ -36,12 +36,12 @@ impl Log {
     /// Makes everything that was appended before the call durable.
     ///
     /// # Errors
-    /// Disk errors. A failed sync closes the log, and what was not durable before must be taken as lost.
+    /// Disk errors. A failed sync closes the log, and all data that was not yet durable must be treated as lost.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.syncing(|| self.flush_alone())
     }
 
-    /// Runs one sync at a time, and none after one that failed: the kernel reports a failed write only to the next sync.
+    /// Runs one sync at a time, and none after a failed one, because the kernel reports a write error to only one sync.
     pub(super) fn syncing(
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,
@@ -57,7 +57,7 @@ impl Log {
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
         let end = active.end().offset;
         for segment in finished.iter().filter(|segment| segment.end().offset > indexed) {
-            // Its records may be durable, but not that the file ends with them.
+            // Its records may already be durable, but its final file length may not be.
             segment.sync_with_indexes()?;
         }
         if end > durable {
@@ -77,23 +77,23 @@ impl Log {
         self.sync_epochs()
     }
 
-    /// Syncs a segment that ends at the recovery point, and the snapshot there. No flush visits them, recovery trusts the
-    /// segment, and retention relies on the snapshot.
+    /// Syncs a segment that ends at the recovery point, and the snapshot at that offset. Flushes skip both, but recovery trusts
+    /// the segment and retention relies on the snapshot.
     pub(super) fn sync_finished(&self, segment: &Segment) -> Result<(), StorageError> {
         segment.sync_with_indexes()?;
         self.sync_snapshots(segment.end().offset)?;
-        self.disk.sync_dir(&self.folder).context("sync folder", &self.folder)
+        self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)
     }
 
-    /// [`Log::flush`], and moves the recovery point to the end that the log had when this was called.
+    /// Like [`Log::flush`], and also advances the recovery point to the log end at the time of the call.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Log::flush`].
     pub fn checkpoint(&self) -> Result<(), StorageError> {
         self.syncing(|| {
             let (active, end) = {
                 let (mut writer, active) = (self.lock(), self.active());
-                // Entries that come later are those of later batches.
+                // Any index entries added after this point belong to later batches.
                 writer.indexer(&active)?.index_time(&active);
                 active.offsets.write()?;
                 active.times.write()?;
@@ -107,7 +107,7 @@ impl Log {
             self.sync_snapshots_and_epochs()?;
             let _writer = self.lock();
             if active.end() == end && !Arc::ptr_eq(&active, &self.active()) {
-                // The roll came after the flush, and left the segment to a flush that would now skip it.
+                // The segment was rolled after the flush above. Later flushes would skip it, so sync it here.
                 self.sync_finished(&active)?;
             }
             self.recovery_point.fetch_max(end.offset.0, Ordering::AcqRel);
@@ -155,7 +155,7 @@ impl Log {
         })
     }
 
-    /// Takes in that everything is durable: the disk was synced after [`Log::finish`].
+    /// Records that the whole log is durable. Call it after [`Log::finish`] and a sync of the whole disk.
     pub fn mark_durable(&self) {
         let end = self.end_offset();
         for point in [&self.durable_end, &self.recovery_point] {
@@ -165,28 +165,28 @@ impl Log {
         self.epochs_synced.store(self.epochs_changed.load(Ordering::Acquire), Ordering::Release);
     }
 
-    /// Whether anything was appended or removed, or had to be read, since the log was opened as `clean`.
+    /// Returns whether the log was appended to, truncated or scanned since it was opened as `clean`.
     pub fn was_written(&self) -> bool {
         self.lock().indexer.is_some()
     }
 
-    /// Gives the folder's name up, which may go to another log. A flush that runs or comes later leaves its epochs alone.
+    /// Releases the directory name, which another log may then reuse. Running and later flushes no longer write the epoch file.
     pub fn retire(&self) {
         let _writer = self.lock();
         self.is_retired.store(true, Ordering::Release);
     }
 
-    /// Whether [`Log::retire`] was called. What is missing from then on is no loss.
+    /// Returns whether [`Log::retire`] was called. After that, missing files do not mean data loss.
     pub fn is_retired(&self) -> bool {
         self.is_retired.load(Ordering::Acquire)
     }
 
-    /// A change counts as durable once its sync has ended well. To be called by [`Log::syncing`].
+    /// Syncs the directory and its parent if files were created or removed. Call it inside [`Log::syncing`].
     pub(super) fn sync_names(&self) -> Result<(), StorageError> {
         once(&self.names_changed, &self.names_synced, || {
-            self.disk.sync_dir(&self.folder).context("sync folder", &self.folder)?;
+            self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)?;
             match self.folder.parent() {
-                Some(parent) => self.disk.sync_dir(parent).context("sync folder", parent),
+                Some(parent) => self.disk.sync_dir(parent).context("sync directory", parent),
                 None => Ok(()),
             }
         })
@@ -194,7 +194,7 @@ impl Log {
 
     fn sync_epochs(&self) -> Result<(), StorageError> {
         once(&self.epochs_changed, &self.epochs_synced, || {
-            // A change in between writes the file again, and would be undone.
+            // Hold the lock, so that this write cannot overwrite a concurrent change to the file.
             let _writer = self.lock();
             if self.is_retired() {
                 return Ok(());
@@ -204,7 +204,7 @@ impl Log {
     }
 }
 
-/// Does `sync` where something changed that no sync has covered.
+/// Runs `sync` if there are changes that no earlier sync has covered. They count as durable only if it succeeds.
 fn once(
     changed: &AtomicU64,
     synced: &AtomicU64,

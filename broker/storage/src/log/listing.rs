@@ -1,4 +1,4 @@
-//! The contents of the directory of a log, by names and sizes alone.
+//! Lists the files in a log's directory, using only their names and sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::segment::{EXTENSIONS, ListedSegment, offset_of_name, segment_path};
 
 #[derive(Debug)]
 pub(super) struct Listing {
-    /// By base offset.
+    /// Sorted by base offset.
     pub(super) segments: Vec<ListedSegment>,
     /// The offsets of the producer snapshots.
     pub(super) snapshots: BTreeSet<Offset>,
@@ -26,10 +26,10 @@ pub(super) struct Listing {
 
 impl Listing {
     /// Lists the directory. Completes or undoes an interrupted swap, and removes indexes whose segment is gone.
-    pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Self, StorageError> {
-        let mut entries = disk.list(folder).context("list", folder)?;
-        if swap::settle(disk, folder, &entries)? {
-            entries = disk.list(folder).context("list", folder)?;
+    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
+        let mut entries = disk.list(dir).context("list", dir)?;
+        if swap::settle(disk, dir, &entries)? {
+            entries = disk.list(dir).context("list", dir)?;
         }
         let mut sizes = BTreeMap::<Offset, [Option<u64>; EXTENSIONS.len()]>::new();
         for entry in &entries {
@@ -41,7 +41,7 @@ impl Listing {
         }
         let mut segments = Vec::new();
         for (base_offset, [log_bytes, index_bytes, time_index_bytes, aborted_index_bytes]) in sizes {
-            let remove = |extension| remove_if_there(disk, &segment_path(folder, base_offset, extension));
+            let remove = |extension| remove_if_there(disk, &segment_path(dir, base_offset, extension));
             match log_bytes {
                 Some(log_bytes) => {
                     segments.push(ListedSegment {

@@ -1,6 +1,7 @@
-//! Tells damage that has destroyed whole batches from the partial write of a killed process, and remembers such a loss.
+//! Distinguishes damage that destroyed complete batches from the partial write of a killed process, and records such a loss.
 //!
-//! The truncation removes the evidence, so recovery first creates a marker file. It stays until the owner has reported the loss.
+//! Truncation removes the evidence, so recovery first creates a marker file. The file remains until the owner has reported the
+//! loss.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,7 @@ use crate::error::{Context, StorageError};
 use crate::segment::Segment;
 use crate::segment::scan::{BatchCheck, find_whole_batch};
 
-/// An empty file in the directory of a log.
+/// An empty marker file in the log's directory, which records that batches were lost.
 pub(super) const LOSS_MARKER: &str = ".milena_lost_batches";
 /// An empty file in the directory of a log that has preallocated a segment. The configuration may have changed since.
 pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
@@ -21,20 +22,20 @@ pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
 const UNWRITTEN_BYTES_MIN: usize = 8;
 
 impl Log {
-    /// Whether this recovery, or an earlier one, found damage that no partial write explains. Only a recovery with
-    /// [`super::Opening::has_kept_writes`] can tell.
+    /// Returns whether this or an earlier recovery found damage that a partial write cannot explain. Only a recovery with
+    /// [`super::Opening::has_kept_writes`] can detect this.
     pub fn has_lost_batches(&self) -> bool {
         self.has_lost_batches.load(Ordering::Acquire)
     }
 
-    /// Ends [`Log::has_lost_batches`], also for later starts.
+    /// Clears [`Log::has_lost_batches`] and removes the marker file.
     ///
     /// # Errors
     /// Disk errors. The call can be repeated.
     pub fn forget_lost_batches(&self) -> Result<(), StorageError> {
         if self.has_lost_batches() {
             remove_if_there(&*self.disk, &self.folder.join(LOSS_MARKER))?;
-            self.disk.sync_dir(&self.folder).context("sync folder", &self.folder)?;
+            self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)?;
             self.has_lost_batches.store(false, Ordering::Release);
         }
         Ok(())
@@ -42,10 +43,10 @@ impl Log {
 }
 
 /// Durably creates an empty file.
-pub(super) fn create_marker(disk: &dyn Disk, folder: &Path, name: &str) -> Result<(), StorageError> {
-    let marker = folder.join(name);
+pub(super) fn create_marker(disk: &dyn Disk, dir: &Path, name: &str) -> Result<(), StorageError> {
+    let marker = dir.join(name);
     disk.open(&marker, Open::Create).context("create", &marker)?;
-    disk.sync_dir(folder).context("sync folder", folder)
+    disk.sync_dir(dir).context("sync directory", dir)
 }
 
 /// Whether the bytes after the end of `segment` are the beginning of one batch, followed by the end of the file or by the

@@ -25,20 +25,20 @@ pub(super) const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
 
 pub(super) fn open(
     disk: Arc<dyn Disk>,
-    folder: &Path,
+    dir: &Path,
     config: LogConfig,
-    opening: Opening,
+    options: Opening,
 ) -> Result<Log, StorageError> {
-    disk.create_dir_all(folder).context("create", folder)?;
-    let listing = Listing::read(&*disk, folder)?;
-    let rebuilds = opening.rebuilds_aborted_index || may_lack_aborts(&listing, &opening);
+    disk.create_dir_all(dir).context("create", dir)?;
+    let listing = Listing::read(&*disk, dir)?;
+    let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
     if rebuilds {
         // Recovery is about to create the missing indexes, which are the only sign of the loss.
-        create_marker(&*disk, folder, REBUILD_MARKER)?;
+        create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
-    let stored_epochs = epochs::load(&*disk, folder)?;
+    let stored_epochs = epochs::load(&*disk, dir)?;
     let mut recovery =
-        Recovery::new(&*disk, folder, config, opening, stored_epochs.clone().unwrap_or_default());
+        Recovery::new(&*disk, dir, config, options, stored_epochs.clone().unwrap_or_default());
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
     // A crash may lose a new start offset and keep the epochs that were trimmed to it.
@@ -51,16 +51,16 @@ pub(super) fn open(
     epochs.retain(|start| start.start_offset < end);
     let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
     let recovery_point =
-        if opening.clean { end } else { opening.recovery_point.unwrap_or(Offset(0)).min(end) };
+        if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
-    // With an indexer, the end was read from the files. It can be below the end at the shutdown.
-    let was_recovered = !opening.clean || indexer.is_some();
+    // If there is an indexer, the log end was read from the files, and may be lower than it was at shutdown.
+    let was_recovered = !options.clean || indexer.is_some();
     let checks_aborts =
         was_recovered && (has_scanned_marker || unsynced.iter().any(|it| it.aborted.has_file()));
     let is_unused = start_offset == end;
     let log = Log {
         disk,
-        folder: folder.to_owned(),
+        folder: dir.to_owned(),
         has_aborted: AtomicBool::new(segments.iter().any(|segment| segment.aborted.len() > 0)),
         segments: ArcSwap::from_pointee(segments),
         start_offset: AtomicI64::new(start_offset.0),
@@ -68,9 +68,9 @@ pub(super) fn open(
         recovery_point: AtomicI64::new(recovery_point.0),
         truncations: AtomicU64::new(0),
         names_changed: AtomicU64::new(1),
-        names_synced: AtomicU64::new(u64::from(opening.clean && !listing.segments.is_empty())),
+        names_synced: AtomicU64::new(u64::from(options.clean && !listing.segments.is_empty())),
         epochs_changed: AtomicU64::new(1),
-        epochs_synced: AtomicU64::new(u64::from(!has_stale_epochs && (epochs.is_empty() || opening.clean))),
+        epochs_synced: AtomicU64::new(u64::from(!has_stale_epochs && (epochs.is_empty() || options.clean))),
         epochs: ArcSwap::from_pointee(epochs),
         snapshots: Mutex::new(listing.snapshots),
         scanned_bytes,
@@ -85,7 +85,7 @@ pub(super) fn open(
             is_unused,
             indexer,
             transactions: None,
-            opened: opening.now,
+            opened: options.now,
             has_stale_epochs,
         }),
     };
@@ -99,16 +99,17 @@ pub(super) fn open(
     Ok(log)
 }
 
-/// Whether an interrupted deletion, a person or a failed write may have taken entries from a durable aborted index.
-fn may_lack_aborts(listing: &Listing, opening: &Opening) -> bool {
+/// Returns whether a durable aborted index may have lost entries, through an interrupted deletion, a manual change or a failed
+/// write.
+fn may_lack_aborts(listing: &Listing, options: &Opening) -> bool {
     let is_durable = |next: Option<&ListedSegment>| {
-        opening.clean || next.is_some_and(|next| Some(next.base_offset) <= opening.recovery_point)
+        options.clean || next.is_some_and(|next| Some(next.base_offset) <= options.recovery_point)
     };
     let lacks_aborts = |(index, segment): (usize, &ListedSegment)| {
         let has_partial_entry =
             segment.aborted_index_bytes.is_some_and(|bytes| bytes % aborted::ENTRY_BYTES != 0);
         let lacks_index = segment.index_bytes.is_none() || segment.time_index_bytes.is_none();
-        let has_durable_part = opening.clean || Some(segment.base_offset) < opening.recovery_point;
+        let has_durable_part = options.clean || Some(segment.base_offset) < options.recovery_point;
         lacks_index && segment.log_bytes > 0 && has_durable_part
             || has_partial_entry && is_durable(listing.segments.get(index + 1))
     };

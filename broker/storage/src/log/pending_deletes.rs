@@ -1,5 +1,5 @@
-//! Files of deleted segments on their way out: renamed to `.deleted` at once, removed after `file.delete.delay.ms` or
-//! when the log is opened again. Readers that hold a segment go on reading.
+//! Delayed deletion of segment files. They are renamed to `.deleted` immediately, and removed after `file.delete.delay.ms` or
+//! when the log is reopened. Readers that hold a segment can continue to read it.
 
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -12,14 +12,14 @@ use crate::disk::remove_if_there;
 use crate::error::{Context, StorageError};
 use crate::segment::{EXTENSIONS, Segment};
 
-/// Files of one log that may wait; more are removed at once.
+/// Maximum number of pending files per log. Further files are removed immediately.
 const FILES_MAX: usize = 10_000;
 
-/// Renamed files, and since when they are known to wait.
+/// The renamed files, each with the time at which a sweep first saw it.
 pub(super) type Condemned = Vec<(PathBuf, Option<Timestamp>)>;
 
 impl Log {
-    /// Renames the files of `segments`, the oldest first. The caller closes the log if this fails.
+    /// Renames the files of `segments` to `.deleted`, oldest first. The caller closes the log if this fails.
     pub(super) fn condemn(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
         let paths = segments.iter().flat_map(|segment| EXTENSIONS.map(|it| segment.path.with_extension(it)));
         for path in paths {
@@ -31,7 +31,7 @@ impl Log {
             match self.disk.rename(&path, &target).context("rename", &path) {
                 Ok(()) => self.lock_condemned().push((target, None)),
                 Err(error) if error.is_missing() => {}
-                // A longer name can need space, and a removal needs none.
+                // Renaming to a longer name can need disk space, but removing needs none.
                 Err(error) if error.is_full() => remove_if_there(&*self.disk, &path)?,
                 Err(error) => return Err(error),
             }
@@ -52,10 +52,10 @@ impl Log {
         self.remove_after(delay_ms, now)
     }
 
-    /// [`Log::sweep`] without the delay, for a full disk.
+    /// Like [`Log::sweep`], but ignores the delay. Used when the disk is full.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Log::sweep`].
     pub fn sweep_now(&self) -> Result<(), StorageError> {
         self.check_open().and_then(|()| self.remove_after(i64::MIN, Timestamp(0)))
     }
@@ -75,7 +75,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the files at once where nobody wants them to wait. The caller does not hold the lock of appends.
+    /// Removes the files immediately if `file.delete.delay.ms` is zero. The caller must not hold the writer lock.
     pub(super) fn sweep_unless_delayed(&self) -> Result<(), StorageError> {
         let is_delayed = self.lock().config.file_delete_delay_ms > 0;
         if is_delayed { Ok(()) } else { self.sweep_now() }

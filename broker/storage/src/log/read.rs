@@ -1,6 +1,6 @@
-//! Reads: slices of a segment for the socket, their aborted transactions, and lookups by time.
+//! Reads from a log: segment slices to send to a socket, their aborted transactions, and lookups by timestamp.
 //!
-//! A read takes its records and its aborted transactions from one immutable list of segments, through their handles.
+//! A read gets its records and its aborted transactions from the same immutable list of segments, using their file handles.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,18 +14,18 @@ use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
 use crate::segment::{Segment, SegmentEnd, batch_size};
 
-/// What a read may yield.
+/// The limits of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadLimits {
-    /// No batch at or after this offset; a batch boundary, as the high watermark is.
+    /// No batch at or after this offset is returned. It must be a batch boundary, such as the high watermark.
     pub end_offset: Offset,
-    /// Bytes of whole batches.
+    /// Maximum total size. Only complete batches are returned.
     pub bytes_max: usize,
-    /// The first batch comes even if it is larger than `bytes_max`, so that a reader always moves on.
+    /// Returns the first batch even if it is larger than `bytes_max`, so that the reader always makes progress.
     pub at_least_one: bool,
 }
 
-/// Where a timestamp lookup ended.
+/// The result of a timestamp lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampedOffset {
     /// The record's timestamp.
@@ -36,7 +36,7 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The positions of the batches of a read.
+/// The byte range of a read within one segment.
 struct Span<'a> {
     segment: &'a Segment,
     segment_end: SegmentEnd,
@@ -45,21 +45,21 @@ struct Span<'a> {
 }
 
 impl Log {
-    /// Whole batches from the one that holds `from` on, all of one segment, as a slice of its file. Empty where `from`
-    /// is the end, or the limits leave nothing.
+    /// Returns complete batches from one segment as a file slice, starting with the batch that contains `from`. The result is
+    /// empty if `from` is the log end or no batch is within the limits.
     ///
     /// # Errors
-    /// `OutOfRange` below the start or beyond the end; those of the disk.
+    /// `OutOfRange` if `from` is below the log start or after the log end. Also disk errors.
     pub fn read(&self, from: Offset, limits: ReadLimits) -> Result<Records, StorageError> {
         let segments = self.segments.load_full();
         self.locate(&segments, from, limits)?
             .map_or(Ok(Records::EMPTY), |it| it.segment.slice(it.from, it.to))
     }
 
-    /// [`Log::read`], and the aborted transactions among its records, in the order of their first offsets.
+    /// Like [`Log::read`], and also returns the aborted transactions among the records, sorted by first offset.
     ///
     /// # Errors
-    /// As there. A damaged aborted index closes the log.
+    /// The same as [`Log::read`]. A damaged aborted index closes the log.
     pub fn read_committed(
         &self,
         from: Offset,
@@ -79,7 +79,7 @@ impl Log {
         Ok((span.segment.slice(span.from, span.to)?, aborted))
     }
 
-    /// The aborted transactions with records in `from..to`, in the order of their markers.
+    /// Returns the aborted transactions with records in `from..to`, in the order of their markers.
     ///
     /// # Errors
     /// Disk errors. A damaged aborted index closes the log.
@@ -110,7 +110,7 @@ impl Log {
         if !matches!(found, Err(StorageError::Corrupt { .. })) {
             return found;
         }
-        // Without the lock, a concurrent truncation looks like damage.
+        // A concurrent truncation can look like damage, so retry under the writer lock.
         let _writer = self.lock();
         self.close_unless_transient(collect)
     }
@@ -143,10 +143,10 @@ impl Log {
         Ok(None)
     }
 
-    /// The first record at or after the log start, and before `end_offset`, whose timestamp is `timestamp` or later.
+    /// Returns the first record between the log start and `end_offset` whose timestamp is at least `timestamp`.
     ///
     /// # Errors
-    /// Of the disk; `Corrupt`.
+    /// Disk errors and `Corrupt`.
     pub fn offset_for_timestamp(
         &self,
         timestamp: Timestamp,
@@ -173,11 +173,11 @@ impl Log {
         Ok(None)
     }
 
-    /// The first record with the largest timestamp of the log, be it a deleted one whose segment is still there (as Apache
-    /// Kafka).
+    /// Returns the first record with the log's largest timestamp. As in Apache Kafka, this can be a deleted record whose segment
+    /// still exists.
     ///
     /// # Errors
-    /// Of the disk; `Corrupt`.
+    /// Disk errors and `Corrupt`.
     pub fn offset_of_max_timestamp(
         &self,
         end_offset: Offset,
@@ -190,7 +190,7 @@ impl Log {
     }
 }
 
-/// The position after the last batch of a read whose first batch is at `position`.
+/// Returns the position after the last batch of a read whose first batch is at `position`.
 fn end_of_read(
     segment: &Segment,
     position: u32,

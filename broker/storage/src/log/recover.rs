@@ -1,7 +1,7 @@
-//! Recovers the segments of a log: which ones exist, where the last one ends, and what a crash left of the tail.
+//! Recovers the segments of a log: finds the segments, determines the log end, and repairs the end after a crash.
 //!
-//! After a clean shutdown nothing is read: the recovery point is the end, if the size of the log and a producer snapshot
-//! confirm it. The first append checks the end of the last segment.
+//! After a clean shutdown no batches are read. The recovery point is taken as the log end if the log size and a producer snapshot
+//! confirm it. The first append verifies the end of the last segment.
 //!
 //! After a crash the log is read from the last index entry before the recovery point. Each batch must be whole, have a
 //! correct CRC and follow the one before. The log is truncated at the first damage, and the removed bytes move to side files
@@ -35,24 +35,24 @@ pub(super) struct Recovery<'a> {
     pub(super) has_lost_batches: bool,
     pub(super) scanned_bytes: u64,
     pub(super) has_scanned_marker: bool,
-    /// The state of the last segment, if it was read.
+    /// The indexer of the last segment, if that segment was read.
     pub(super) indexer: Option<Indexer>,
 }
 
 impl<'a> Recovery<'a> {
     pub(super) fn new(
         disk: &'a dyn Disk,
-        folder: &'a Path,
+        dir: &'a Path,
         config: LogConfig,
-        opening: Opening,
+        options: Opening,
         epochs: Vec<EpochStart>,
     ) -> Self {
         let (segments, repair, indexer) = (Vec::new(), None, None);
         Self {
             disk,
-            folder,
+            folder: dir,
             config,
-            opening,
+            opening: options,
             epochs,
             segments,
             repair,
@@ -99,7 +99,7 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// The log start and the log end.
+    /// Returns the log start offset and the log end offset.
     pub(super) fn range(&self) -> (Offset, Offset) {
         let end = self.segments.last().map_or(Offset(0), |segment| segment.end().offset);
         let first = self.segments.first().map_or(Offset(0), |segment| segment.base_offset);
@@ -117,20 +117,21 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Whether the whole segment before `next` was synced.
+    /// Returns whether the segment that precedes base offset `next` was completely synced.
     fn is_durable(&self, next: Option<Offset>) -> bool {
         self.opening.clean
             || next.is_some_and(|next| next <= self.opening.recovery_point.unwrap_or(Offset(0)))
     }
 
     fn must_check(&self, listed: &ListedSegment, next: Option<Offset>) -> bool {
-        // A finished segment has an entry in its time index, or lost it.
+        // An inactive segment always has a time index entry, so an empty time index means that the index was lost.
         let lacks_index =
             listed.index_bytes.is_none() || listed.time_index_bytes.is_none_or(|bytes| bytes == 0);
         !self.is_durable(next) || listed.log_bytes > 0 && lacks_index && next.is_some()
     }
 
-    /// Takes the end of a segment from its successor or from the last shutdown. Returns false if it must be checked.
+    /// Sets the end of a segment without scanning it, from the next segment or the last shutdown. Returns false if the segment
+    /// must be checked.
     fn trust(
         &mut self,
         segment: &Segment,
@@ -167,8 +168,8 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Reads the part of the segment that may not be durable, and indexes it up to the first damage. Returns the position at
-    /// which the reading began, and the damage.
+    /// Scans the part of the segment that may not be durable, and indexes it up to the first damage. Returns the position at
+    /// which the scan began, and a description of any damage.
     fn check(
         &mut self,
         segment: &Segment,
@@ -191,7 +192,7 @@ impl<'a> Recovery<'a> {
         Ok((from, damage))
     }
 
-    /// Writes the entries that a check found, so that the memory of recovery does not grow with the log.
+    /// Writes the rebuilt index entries to disk, so that recovery's memory use does not grow with the log size.
     fn store_indexes(&self, segment: &Segment, from: u32, next: Option<Offset>) -> Result<(), StorageError> {
         let is_rebuilt = from == 0 && segment.offsets.len() > 0;
         if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.opening.recovery_point {
@@ -240,8 +241,8 @@ impl<'a> Recovery<'a> {
         Ok(batches.damage().map(ToString::to_string))
     }
 
-    /// Whether the offsets of a batch can follow `end`. No CRC covers the base offset. If the batch leaves a gap and overlaps
-    /// the next batch or segment, its base offset is the damage.
+    /// Returns whether the offsets of a batch are valid after `end`. The CRC does not cover the base offset, so a batch that both
+    /// leaves a gap and overlaps the next batch or segment is treated as damaged.
     fn follows(
         &self,
         segment: &Segment,
@@ -264,18 +265,19 @@ impl<'a> Recovery<'a> {
         Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next)))
     }
 
-    /// The damage between a checked segment that ends at `end` and the one at `next`.
+    /// Describes any unexplained gap or overlap between a checked segment that ends at `end` and the segment that starts at
+    /// `next`.
     fn damage_before(&self, next: Option<Offset>, end: Offset) -> Option<String> {
         let is_cleaned = Some(end) < self.opening.cleaned_to;
-        // No crash took anything from a durable segment.
+        // A crash cannot remove data from a durable segment.
         let may_have_lost = !self.is_durable(next) || self.opening.one_unsynced_batch;
         let follows = |next: Offset| end == next || end < next && (self.opening.may_have_gaps || is_cleaned);
         let next = next.filter(|next| may_have_lost && !follows(*next))?;
         Some(format!("segment ends at offset {end}, and the next one begins at {next}"))
     }
 
-    /// The position of the last indexed batch below the recovery point, and the indexing state there. Removes the later
-    /// entries, or all entries if that one does not match its batch.
+    /// Returns the position of the last indexed batch below the recovery point, and the indexer at that position. Removes all
+    /// later index entries. If the entry does not match its batch, removes all entries.
     fn last_indexed_batch(
         &self,
         segment: &Segment,
@@ -295,7 +297,7 @@ impl<'a> Recovery<'a> {
         clear_indexes(segment).map(|()| None)
     }
 
-    /// Ends the log with the checked part of `segment`. The later segments go first, so a crash leaves no hole.
+    /// Truncates the log after the checked part of `segment`. Later segments are removed first, so that a crash leaves no gap.
     fn truncate(
         &mut self,
         segment: &Segment,
@@ -341,7 +343,7 @@ impl<'a> Recovery<'a> {
             return Err(StorageError::corrupt(&segment.path, position.into(), reason));
         }
         let Some(next) = later.iter().find(|listed| listed.log_bytes > 0) else { return Ok(()) };
-        let reason = "does not follow the segment before it, whose end is damaged or missing";
+        let reason = "the end of the previous segment is damaged or missing";
         Err(StorageError::corrupt(&segment_path(self.folder, next.base_offset, "log"), 0, reason))
     }
 }

@@ -1,7 +1,7 @@
 //! Replays the batches after a producer snapshot: to restore the producer state, and to repair the aborted index.
 //!
-//! A replay reads the segments themselves, so it also sees the batches below the log start offset. Unlike Apache Kafka it
-//! applies them: a producer may retry a batch that was deleted meanwhile.
+//! A replay reads the segments directly, so it also sees the batches below the log start offset. Unlike Apache Kafka, it applies
+//! them, because a producer may retry a batch that has since been deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Log {
         Ok(from)
     }
 
-    /// Reads everything that a repair of the whole aborted index reads, and changes nothing.
+    /// Checks that a rebuild of the whole aborted index can read everything that it needs. Changes nothing.
     pub(super) fn check_markers(&self) -> Result<(), StorageError> {
         self.replay_from(self.first_base_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
     }
@@ -126,7 +126,7 @@ impl Log {
     }
 }
 
-/// The index of the segment that holds `offset`, or 0.
+/// Returns the index of the segment that contains `offset`, or 0 if `offset` is before the first segment.
 pub(super) fn index_of(segments: &[Arc<Segment>], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
 }

@@ -13,17 +13,17 @@ use crate::error::StorageError;
 use crate::producers::ProducerState;
 use crate::segment::Segment;
 
-/// How long and how much a log keeps; `None` is without bound.
+/// The retention limits of a log. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// `retention.ms`, by the largest timestamp of a segment.
+    /// `retention.ms`, compared with the largest timestamp of a segment.
     pub age_ms_max: Option<i64>,
-    /// `retention.bytes`: segments go while what remains is at least this.
+    /// `retention.bytes`. A segment is deleted only if at least this many bytes remain afterwards.
     pub bytes_max: Option<u64>,
 }
 
 impl Log {
-    /// Begins a new segment if `retention` keeps none of the present ones, so that [`Log::delete_old`] can delete them all.
+    /// Rolls a new segment if all current segments have expired, so that [`Log::delete_old`] can delete all of them.
     ///
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
@@ -42,7 +42,7 @@ impl Log {
                 return Ok(());
             }
             match self.roll(&mut writer, end.offset, now, producers) {
-                // A full disk has no space for the snapshot before the segments are gone.
+                // On a full disk the snapshot does not fit until the segments are deleted, so roll without it.
                 Err(error) if error.is_full() && !self.is_closed() => {
                     self.roll(&mut writer, end.offset, now, &())
                 }
@@ -52,11 +52,11 @@ impl Log {
         })
     }
 
-    /// Deletes the oldest finished segments that `retention` no longer keeps, but none that reaches beyond
-    /// `high_watermark`. Returns their number.
+    /// Deletes the oldest inactive segments that have expired, except those that extend past `high_watermark`. Returns the number
+    /// of deleted segments.
     ///
     /// # Errors
-    /// Disk errors. The log is closed if the files of a segment remain under their names.
+    /// Disk errors. The log is closed if a segment's files cannot be renamed or removed.
     pub fn delete_old(
         &self,
         now: Timestamp,
@@ -68,11 +68,11 @@ impl Log {
             let count = self.close_unless_transient(|| self.count_expired(now, retention, high_watermark))?;
             self.unlist_first(&mut writer, count.min(self.segment_count() - 1))
         };
-        // Large files take time to remove, and appends do not wait for that.
+        // Removing large files is slow, so do it without holding the writer lock.
         self.remove(&removed).map(|()| removed.len())
     }
 
-    /// The number of oldest segments that `retention` does not keep. As in Kafka, the size limit applies first.
+    /// Returns how many of the oldest segments have expired. As in Kafka, the size limit applies first.
     fn count_expired(
         &self,
         now: Timestamp,
@@ -101,10 +101,10 @@ impl Log {
         Ok(count)
     }
 
-    /// Moves the log start up to `offset` and deletes segments that lie below it entirely.
+    /// Advances the log start offset to `offset`, and deletes the segments that are entirely below it.
     ///
     /// # Errors
-    /// `OutOfRange` beyond the end, and as [`Log::delete_old`].
+    /// `OutOfRange` if `offset` is after the log end. Otherwise the same as [`Log::delete_old`].
     pub fn advance_start(&self, offset: Offset) -> Result<(), StorageError> {
         let removed = {
             let mut writer = self.lock_to_change()?;
@@ -117,13 +117,13 @@ impl Log {
         self.remove(&removed)
     }
 
-    /// Takes the first `count` segments out of the list. The caller removes their files.
+    /// Removes the first `count` segments from the segment list. The caller deletes their files.
     fn unlist_first(&self, writer: &mut Writer, count: usize) -> Vec<Arc<Segment>> {
         let segments = self.segments.load_full();
-        let (removed, kept) = segments.split_at(count);
-        self.start_offset.fetch_max(kept[0].base_offset.0, Ordering::AcqRel);
+        let (removed, remaining) = segments.split_at(count);
+        self.start_offset.fetch_max(remaining[0].base_offset.0, Ordering::AcqRel);
         if !removed.is_empty() {
-            self.segments.store(Arc::new(kept.to_vec()));
+            self.segments.store(Arc::new(remaining.to_vec()));
         }
         self.trim_epochs(writer, self.start_offset());
         removed.to_vec()

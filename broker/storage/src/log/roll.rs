@@ -1,8 +1,8 @@
-//! When and how a log begins a new segment.
+//! Decides when to roll a new segment, and rolls it.
 //!
-//! A new segment begins at the end of the previous one, even if its first batch follows a gap that compaction left in the
-//! leader's log. Recovery can therefore tell a gap from batches that a power loss took from the end of a segment. Apache
-//! Kafka begins the segment at its first batch.
+//! A new segment starts at the end offset of the previous one, even if its first batch comes after a gap that compaction left in
+//! the leader's log. Recovery can therefore distinguish such a gap from batches that a power loss removed from the end of a
+//! segment. Apache Kafka instead starts the segment at its first batch.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Log {
         Ok(())
     }
 
-    /// The base offset of a new segment for `batches`, if the active one cannot take them.
+    /// Returns the base offset of a new segment for `batches`, or `None` if they fit into the active segment.
     pub(super) fn base_of_next_segment(
         &self,
         writer: &Writer,
@@ -42,28 +42,28 @@ impl Log {
         now: Timestamp,
     ) -> Option<Offset> {
         let (first, last, end) = (batches.first()?, batches.last()?, active.end());
-        let reaches = |base_offset: Offset| last.end_offset() - base_offset <= SEGMENT_OFFSETS_MAX;
-        if !reaches(end.offset) {
+        let can_span = |base_offset: Offset| last.end_offset() - base_offset <= SEGMENT_OFFSETS_MAX;
+        if !can_span(end.offset) {
             return Some(first.base_offset);
         }
         let age_ms = match writer.indexer.as_ref().and_then(|indexer| indexer.first_timestamp) {
             Some(oldest) if oldest.0 >= 0 => {
-                batches.iter().map(|placed| placed.batch.header().max_timestamp).max()?.ms_since(oldest)
+                batches.iter().map(|assigned| assigned.batch.header().max_timestamp).max()?.ms_since(oldest)
             }
             _ => now.ms_since(writer.opened),
         };
-        let bytes: u64 = batches.iter().map(|placed| placed.batch.size_bytes() as u64).sum();
+        let bytes: u64 = batches.iter().map(|assigned| assigned.batch.size_bytes() as u64).sum();
         let index_bytes_max = writer.config.index_bytes_max as usize;
         let is_full = u64::from(end.position) + bytes > u64::from(writer.config.segment_bytes)
-            || !reaches(active.base_offset)
+            || !can_span(active.base_offset)
             || age_ms > self.age_ms_max(&writer.config, active.base_offset)
             || active.offsets.len() >= index_bytes_max / OffsetEntry::SIZE
-            // The time index keeps room for its last entry.
+            // The time index reserves space for its final entry.
             || active.times.len() + 1 >= index_bytes_max / TimeEntry::SIZE;
         (is_full && end.position > 0).then_some(end.offset)
     }
 
-    /// The largest age of a segment. Jitter spreads the rolls of logs that began at the same time.
+    /// Returns the maximum age of a segment. Jitter spreads out the rolls of logs that were created at the same time.
     fn age_ms_max(&self, config: &LogConfig, base_offset: Offset) -> i64 {
         let jitter_max = config.segment_jitter_ms.min(config.segment_age_ms_max);
         if jitter_max <= 0 {
@@ -104,7 +104,7 @@ impl Log {
         });
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         if created.is_err() {
-            // Recovery would take the name of the new segment for the end of the active one.
+            // Remove the new segment's files. Otherwise recovery would use their base offset as the end of the active segment.
             self.or_close(|| {
                 segment::remove_files(&*self.disk, &segment_path(&self.folder, base_offset, "log"))
             })?;

@@ -1,8 +1,8 @@
-//! Side files: the bytes that recovery removes from a log, kept for a person to examine.
+//! Side files hold the bytes that recovery removes from a log, so that an administrator can examine them.
 //!
-//! A side file is `<time in ms>-<base offset>-<position>.truncated` in the directory of the log. It holds the bytes of a
-//! segment from that position on. Neither Milena nor Apache Kafka reads it. Beyond the limits, the files of the oldest
-//! recovery are removed first, and of one recovery those with the highest offsets.
+//! A side file is named `<time in ms>-<base offset>-<position>.truncated` and is in the log's directory. It holds the bytes of a
+//! segment from that position on. Neither Milena nor Apache Kafka reads it. If the limits are exceeded, the files of the oldest
+//! recovery are removed first, starting with the highest offsets.
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
@@ -16,9 +16,9 @@ use crate::segment::scan::find_whole_batch;
 use crate::segment::{self, ListedSegment, Segment, segment_path};
 
 const EXTENSION: &str = "truncated";
-/// The bytes of all side files of one log. The largest segment fits.
+/// Maximum total size of the side files of one log. It is large enough for the largest segment.
 const BYTES_MAX: u64 = 2 << 30;
-/// The side files of one log.
+/// Maximum number of side files of one log.
 const FILES_MAX: usize = 1_000;
 /// Bytes that are copied at once.
 const COPY_BYTES: usize = 64 << 10;
@@ -32,8 +32,8 @@ pub(super) struct SideFiles<'a> {
 }
 
 impl<'a> SideFiles<'a> {
-    pub(super) fn new(disk: &'a dyn Disk, folder: &'a Path, now: Timestamp) -> Self {
-        Self { disk, folder, now, created: Vec::new() }
+    pub(super) fn new(disk: &'a dyn Disk, dir: &'a Path, now: Timestamp) -> Self {
+        Self { disk, folder: dir, now, created: Vec::new() }
     }
 
     /// Turns a whole segment into a side file.
@@ -47,7 +47,7 @@ impl<'a> SideFiles<'a> {
         segment::remove_files(self.disk, &path)
     }
 
-    /// Copies the bytes after the end of `segment`. On a full disk they are given up, unless they hold a valid batch.
+    /// Copies the bytes after the end of `segment`. On a full disk they are discarded, unless they contain a valid batch.
     pub(super) fn copy_tail(&mut self, segment: &Segment) -> Result<(), StorageError> {
         let position = segment.end().position;
         let path = self.path(segment.base_offset, position);
@@ -63,12 +63,12 @@ impl<'a> SideFiles<'a> {
         Ok(())
     }
 
-    /// Applies the limits and makes the names durable. Returns the files of this recovery that remain.
+    /// Enforces the limits and syncs the directory. Returns the remaining files of this recovery.
     pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, StorageError> {
         let entries = self.disk.list(self.folder).context("list", self.folder)?;
         let side_files = entries.iter().filter_map(|entry| {
-            let (time, place) = entry.name.strip_suffix(EXTENSION)?.split_once('-')?;
-            Some((Reverse(time.parse::<i64>().ok()?), place, entry))
+            let (time, location) = entry.name.strip_suffix(EXTENSION)?.split_once('-')?;
+            Some((Reverse(time.parse::<i64>().ok()?), location, entry))
         });
         let mut side_files: Vec<_> = side_files.collect();
         side_files.sort_unstable();
@@ -81,12 +81,12 @@ impl<'a> SideFiles<'a> {
                 self.created.retain(|created| *created != path);
             }
         }
-        self.disk.sync_dir(self.folder).context("sync folder", self.folder)?;
+        self.disk.sync_dir(self.folder).context("sync directory", self.folder)?;
         self.created.sort();
         Ok(self.created)
     }
 
-    /// Returns whether there was anything but zeros, which is all that the tail of a preallocated segment holds.
+    /// Copies the segment's tail to `path`. Returns false if the tail has only zeros, as in a preallocated segment.
     fn copy(&self, segment: &Segment, path: &Path) -> Result<bool, StorageError> {
         let (start, mut chunk) = (u64::from(segment.end().position), vec![0; COPY_BYTES]);
         let mut file: Option<Arc<dyn DiskFile>> = None;

@@ -1,4 +1,4 @@
-//! The producer snapshots of a log: one at the base of each segment, and the one of the last checkpoint or stop.
+//! The producer snapshots of a log: one at the base offset of each segment, and one from the last checkpoint or shutdown.
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
@@ -41,7 +41,7 @@ impl Log {
         self.snapshots().contains(&offset)
     }
 
-    /// The newest valid snapshot at or below `limit` from which the log has all batches. Removes damaged ones.
+    /// Returns the newest valid snapshot between the first segment's base offset and `limit`. Removes damaged snapshots.
     pub(super) fn read_snapshot(
         &self,
         limit: Offset,

@@ -1,4 +1,4 @@
-//! What the owner of a log must know of its segments to decide what is to be cleaned.
+//! Segment sizes and timestamps, which the log's owner uses to decide what to compact.
 
 use std::sync::Arc;
 
@@ -8,26 +8,26 @@ use super::Log;
 use crate::error::StorageError;
 use crate::segment::Segment;
 
-/// A segment, as seen from outside.
+/// The base offset and size of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentSummary {
-    /// The offset in its name.
+    /// The base offset, which is also the file name.
     pub base_offset: Offset,
-    /// Bytes of batches.
+    /// The total size of the batches.
     pub size_bytes: u64,
 }
 
-/// The ages of a segment.
+/// The timestamps that determine the age of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentTimes {
     /// The largest timestamp of the first batch; -1 if it has none.
     pub first: Timestamp,
-    /// The largest timestamp, or the time of the last write where no record has one.
+    /// The largest timestamp, or the file's modification time if no record has a timestamp.
     pub largest: Timestamp,
 }
 
 impl Log {
-    /// Every segment, in order; the last one is appended to. No file is touched.
+    /// Returns all segments in order, without accessing any file. The last one is the active segment.
     pub fn segments(&self) -> Vec<SegmentSummary> {
         let segments = self.segments.load();
         let summary = |segment: &Arc<Segment>| SegmentSummary {
@@ -37,10 +37,10 @@ impl Log {
         segments.iter().map(summary).collect()
     }
 
-    /// The ages of the segment that begins at `base_offset`, if there still is one.
+    /// Returns the timestamps of the segment at `base_offset`, if it still exists.
     ///
     /// # Errors
-    /// Of the disk; `Corrupt`.
+    /// Disk errors and `Corrupt`.
     pub fn times_of(&self, base_offset: Offset) -> Result<Option<SegmentTimes>, StorageError> {
         let segments = self.segments.load_full();
         let index = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset);

@@ -1,4 +1,4 @@
-//! Logs on a disk in memory: reads, truncation, retention, and a crash at every single write.
+//! Tests logs on an in-memory disk: reads, truncation, retention, and a crash at every write.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::disk::{Call, LazyDisk, MemDisk, Open, Survival, crash_everywhere};
 use crate::producers::ProducerEntry;
 
 const FOLDER: &str = "/data/truck_gps-0";
-/// Fewer than one segment has.
+/// Fewer than the files of one segment, so that files are constantly closed and reopened.
 const OPEN_FILES_MAX: usize = 2;
 /// EIO and EMFILE.
 const INPUT_OUTPUT_ERROR: i32 = 5;
@@ -28,12 +28,12 @@ fn mk_log(disk: &MemDisk) -> Log {
     open(disk, Opening::default())
 }
 
-fn open(disk: &MemDisk, opening: Opening) -> Log {
+fn open(disk: &MemDisk, options: Opening) -> Log {
     let disk = LazyDisk::new(Arc::new(disk.clone()), OPEN_FILES_MAX);
-    Log::open(Arc::new(disk), Path::new(FOLDER), mk_config(), opening).unwrap()
+    Log::open(Arc::new(disk), Path::new(FOLDER), mk_config(), options).unwrap()
 }
 
-/// `count` records whose values name their offset, one millisecond apart.
+/// Builds `count` records with timestamps one millisecond apart. Each value contains the record's offset.
 fn mk_batch(offset: i64, count: i64) -> RecordBatch {
     let mut builder = BatchBuilder::default();
     for index in offset..offset + count {
@@ -50,8 +50,8 @@ fn mk_batch(offset: i64, count: i64) -> RecordBatch {
 fn append(log: &Log, count: i64, epoch: i32) -> Result<Appended, StorageError> {
     let base_offset = log.end_offset();
     let batch = mk_batch(base_offset.0, count);
-    let placed = Placed { batch: &batch, base_offset, leader_epoch: LeaderEpoch(epoch) };
-    log.append(&[placed], Timestamp(START))
+    let assigned = Placed { batch: &batch, base_offset, leader_epoch: LeaderEpoch(epoch) };
+    log.append(&[assigned], Timestamp(START))
 }
 
 fn mk_filled(disk: &MemDisk, appends: i64) -> Log {
@@ -76,7 +76,7 @@ fn batches_of(records: Records) -> Vec<RecordBatch> {
     batches(records.into_bytes().unwrap()).map(Result::unwrap).collect()
 }
 
-/// Offset and value of every record from `from` on.
+/// Returns the offset and value of every record from `from` on.
 fn read_all(log: &Log, from: Offset) -> BTreeMap<i64, String> {
     let mut found = BTreeMap::new();
     let mut next = from;
@@ -102,7 +102,7 @@ fn assert_holds_exactly(log: &Log, start: i64) {
     assert!(records.iter().all(|(offset, value)| *value == format!("value {offset}")));
 }
 
-/// The indexes lead to every record by its timestamp.
+/// Asserts that the indexes find records by their timestamps.
 fn assert_found_by_time(log: &Log) {
     for offset in (0..log.end_offset().0).step_by(3) {
         let found = log.offset_for_timestamp(Timestamp(START + offset), Offset(i64::MAX)).unwrap();
@@ -110,7 +110,7 @@ fn assert_found_by_time(log: &Log) {
     }
 }
 
-/// The epochs are those of the batches.
+/// Asserts that the log's epoch list matches the epochs in its batches.
 fn assert_epochs_begin(log: &Log) {
     let mut begun = Vec::<EpochStart>::new();
     log.headers_from(Offset(0), |header| {
@@ -166,7 +166,7 @@ fn checked_indexes_equal_those_written_by_appends() {
 fn reads_keep_to_whole_batches_and_limits() {
     let log = mk_filled(&MemDisk::new(), 30);
     let one = batches_of(log.read(Offset(4), ReadLimits { bytes_max: 1, ..to_end() }).unwrap());
-    assert_eq!(one.len(), 1, "the first batch comes whole");
+    assert_eq!(one.len(), 1, "the first batch is returned in full");
     assert_eq!(one[0].header().base_offset, Offset(3), "offset 4 is inside the batch from 3");
     let none = log.read(Offset(4), ReadLimits { bytes_max: 1, at_least_one: false, ..to_end() }).unwrap();
     assert!(none.is_empty());
@@ -221,7 +221,7 @@ fn folder_is_synced_again_where_it_could_not_be_opened() {
     disk.refuse(Call::Sync, None);
     let before = disk.changes();
     log.flush().unwrap();
-    assert_eq!(disk.changes() - before, 3, "the segment, its folder and the folder above");
+    assert_eq!(disk.changes() - before, 3, "the segment, its directory and the parent directory");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn after_a_sync_that_failed_nothing_becomes_durable() {
         let durable = log.durable_end();
         append(&log, 1, 0).unwrap();
         disk.refuse(Call::Sync, Some(TOO_MANY_OPEN_FILES));
-        assert!(!sync(&log).unwrap_err().is_sync(), "nothing was tried");
+        assert!(!sync(&log).unwrap_err().is_sync(), "the sync was never attempted");
         disk.refuse(Call::Sync, Some(INPUT_OUTPUT_ERROR));
         sync(&log).unwrap_err();
         disk.refuse(Call::Sync, None);
@@ -302,8 +302,8 @@ fn flush_of_a_retired_log_leaves_the_epochs_of_its_namesake_alone() {
     let log = mk_filled(&disk, 30);
     log.retire();
     log.disk.rename(Path::new(FOLDER), Path::new("/data/truck_gps-0.f00d-delete")).unwrap();
-    let namesake = Log::open(log.disk.clone(), Path::new(FOLDER), mk_config(), Opening::default()).unwrap();
-    append(&namesake, 1, 7).unwrap();
+    let successor = Log::open(log.disk.clone(), Path::new(FOLDER), mk_config(), Opening::default()).unwrap();
+    append(&successor, 1, 7).unwrap();
     log.checkpoint().unwrap();
     log.flush().unwrap();
     let epochs = disk.read(&Path::new(FOLDER).join("leader-epoch-checkpoint")).unwrap();
@@ -357,7 +357,7 @@ fn epochs_tell_where_each_leader_ended() {
     assert_eq!(log.epoch_of(Offset(7)), Some(LeaderEpoch(3)));
     let file = disk.open(&Path::new(FOLDER).join("leader-epoch-checkpoint"), Open::Existing).unwrap();
     file.set_len(3).unwrap();
-    assert_eq!(ends(&open(&disk, Opening::default())), ends(&log), "a damaged file is made again");
+    assert_eq!(ends(&open(&disk, Opening::default())), ends(&log), "a damaged file is rebuilt");
     log.truncate_to(Offset(8)).unwrap();
     assert_eq!(log.last_epoch(), Some(LeaderEpoch(3)));
 }
@@ -369,7 +369,7 @@ fn epoch_ends_before_the_next_one_whenever_it_is_asked_for() {
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| (1..1_000).for_each(|epoch| assert!(append(&log, 1, epoch).is_ok())));
         while !writer.is_finished() {
-            // The record of an epoch stands at the offset of the same number.
+            // Each epoch has one record, whose offset equals the epoch.
             let newest = log.last_epoch().unwrap();
             let (epoch, end) = log.end_of_epoch(newest);
             assert!(epoch == newest && end.0 <= i64::from(epoch.0) + 1, "epoch {epoch} ended at {end}");
@@ -417,7 +417,7 @@ fn emptied_log_goes_on_at_the_given_offset() {
     let log = mk_filled(&MemDisk::new(), 50);
     log.truncate_fully(Offset(5_000)).unwrap();
     assert_eq!((log.start_offset(), log.end_offset(), log.size_bytes()), (Offset(5_000), Offset(5_000), 0));
-    assert!(log.epochs().is_empty(), "epochs of what is gone");
+    assert!(log.epochs().is_empty(), "the epochs of removed records remain");
     append(&log, 2, 0).unwrap();
     assert_holds_exactly(&log, 5_000);
 }
@@ -429,8 +429,8 @@ fn nothing_is_appended_behind_files_that_are_gone() {
     let log = open().unwrap();
     let append = |base| {
         let batch = mk_batch(base, 2);
-        let placed = Placed { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
-        log.append(&[placed], Timestamp(START))
+        let assigned = Placed { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
+        log.append(&[assigned], Timestamp(START))
     };
     append(0).unwrap();
     disk.refuse(Call::Open, Some(24));
@@ -440,13 +440,13 @@ fn nothing_is_appended_behind_files_that_are_gone() {
     assert_holds_exactly(&open().unwrap(), 0);
 }
 
-/// A log that is to go on at 7, where another one starts inside the batch from 4 to 10.
+/// Returns a log that starts at offset 7 and has copied batches from a log whose start is inside the batch `4..10`.
 fn copy_from_inside_a_batch(disk: &MemDisk) -> Result<Log, StorageError> {
     let log = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default())?;
     log.truncate_fully(Offset(7))?;
     let (first, second) = (mk_batch(4, 6), mk_batch(10, 2));
-    let placed = |batch, base| Placed { batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
-    log.append_copied(&[placed(&first, 4), placed(&second, 10)], Timestamp(START), &mut ())?;
+    let assigned = |batch, base| Placed { batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
+    log.append_copied(&[assigned(&first, 4), assigned(&second, 10)], Timestamp(START), &mut ())?;
     Ok(log)
 }
 
@@ -456,10 +456,10 @@ fn copy_of_a_log_that_starts_inside_a_batch_holds_the_whole_batch_and_starts_the
     assert_eq!((log.start_offset(), log.end_offset()), (Offset(7), Offset(12)));
     assert_holds_exactly(&log, 4);
     let again = mk_batch(11, 2);
-    let placed = Placed { batch: &again, base_offset: Offset(11), leader_epoch: LeaderEpoch(0) };
+    let assigned = Placed { batch: &again, base_offset: Offset(11), leader_epoch: LeaderEpoch(0) };
     assert!(
-        log.append_copied(&[placed], Timestamp(START), &mut ()).is_err(),
-        "only an empty log begins anew"
+        log.append_copied(&[assigned], Timestamp(START), &mut ()).is_err(),
+        "only an empty log accepts a batch that starts before its end"
     );
 }
 
@@ -469,13 +469,13 @@ fn copy_that_begins_anew_is_a_valid_log_after_a_crash_at_every_write() {
         MemDisk::new,
         |disk| copy_from_inside_a_batch(disk).is_ok(),
         |crash, is_done| {
-            let noted = Opening {
+            let stored = Opening {
                 recovery_point: Some(Offset(7)),
                 start_offset: Some(Offset(7)),
                 ..Opening::default()
             };
-            for opening in [noted, Opening { may_have_gaps: true, ..noted }] {
-                let log = open(&crash.disk.crash(Survival::All), opening);
+            for options in [stored, Opening { may_have_gaps: true, ..stored }] {
+                let log = open(&crash.disk.crash(Survival::All), options);
                 assert!(log.start_offset() <= Offset(7), "step {}", crash.step);
                 let is_kept = log.end_offset() == Offset(12) && log.start_offset() == Offset(7);
                 assert!(is_kept || !is_done || !crash.is_of_process(), "step {}", crash.step);
@@ -572,21 +572,21 @@ fn segment_rolls_with_age() {
     let log = Log::open(Arc::new(MemDisk::new()), Path::new(FOLDER), config, Opening::default()).unwrap();
     for (offset, segments) in [(0, 1), (10, 1), (21, 2), (25, 2)] {
         let batch = mk_batch(offset, 1);
-        let placed = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
-        log.append(&[placed], Timestamp(START)).unwrap();
+        let assigned = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
+        log.append(&[assigned], Timestamp(START)).unwrap();
         assert_eq!(log.segment_count(), segments);
     }
 }
 
 #[test]
 fn jitter_rolls_earlier_and_not_all_at_once() {
-    let rolls_at = |folder: &str| {
+    let rolls_at = |dir: &str| {
         let config = LogConfig { segment_age_ms_max: 1_000, segment_jitter_ms: 400, ..LogConfig::default() };
-        let log = Log::open(Arc::new(MemDisk::new()), Path::new(folder), config, Opening::default()).unwrap();
+        let log = Log::open(Arc::new(MemDisk::new()), Path::new(dir), config, Opening::default()).unwrap();
         let append = |offset: i64| {
             let batch = mk_batch(offset, 1);
-            let placed = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
-            log.append(&[placed], Timestamp(START)).unwrap();
+            let assigned = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
+            log.append(&[assigned], Timestamp(START)).unwrap();
             log.segment_count() > 1
         };
         (0..2_000).step_by(10).find(|offset| append(*offset)).unwrap()
@@ -624,12 +624,12 @@ fn records_without_timestamps_are_as_old_as_their_file() {
     builder.push(NewRecord { timestamp: Timestamp(-1), value: Some(&[0; 1_500]), ..NewRecord::default() });
     let batch = builder.build();
     for offset in (0..3).map(Offset) {
-        let placed = Placed { batch: &batch, base_offset: offset, leader_epoch: LeaderEpoch(0) };
-        log.append(&[placed], Timestamp(START)).unwrap();
+        let assigned = Placed { batch: &batch, base_offset: offset, leader_epoch: LeaderEpoch(0) };
+        log.append(&[assigned], Timestamp(START)).unwrap();
     }
     let retention = Retention { age_ms_max: Some(100), bytes_max: None };
     let delete = |now| log.delete_old(Timestamp(now), retention, log.end_offset()).unwrap();
-    assert_eq!(delete(START), 0, "nobody knows how old they are");
+    assert_eq!(delete(START), 0, "segments of unknown age are not deleted");
     for base in 0..2 {
         let path = Path::new(FOLDER).join(format!("{base:020}.log"));
         disk.open(&path, Open::Existing).unwrap().set_modified(Timestamp(START + base * 50)).unwrap();
@@ -681,7 +681,7 @@ fn files_of_deleted_segments_wait_and_readers_go_on() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     log.set_config(LogConfig { file_delete_delay_ms: 60_000, ..mk_config() });
-    let held = log.read(Offset(0), to_end()).unwrap();
+    let earlier_read = log.read(Offset(0), to_end()).unwrap();
     log.advance_start(Offset(100)).unwrap();
     let waiting = |disk: &MemDisk| {
         let names = disk.list(Path::new(FOLDER)).unwrap();
@@ -692,10 +692,10 @@ fn files_of_deleted_segments_wait_and_readers_go_on() {
     log.sweep(Timestamp(START)).unwrap();
     log.sweep(Timestamp(START + 59_999)).unwrap();
     assert_eq!(waiting(&disk), count);
-    assert_eq!(batches_of(held)[0].header().base_offset, Offset(0));
+    assert_eq!(batches_of(earlier_read)[0].header().base_offset, Offset(0));
     let restarted = disk.crash(Survival::All);
     open(&restarted, Opening::default());
-    assert_eq!(waiting(&restarted), 0, "a start does not wait");
+    assert_eq!(waiting(&restarted), 0, "opening the log ignores the delay");
     log.sweep(Timestamp(START + 60_000)).unwrap();
     assert_eq!(waiting(&disk), 0);
 }
@@ -720,9 +720,9 @@ fn newest_whole_producer_snapshot_is_found() {
     };
     assert_eq!(replay(&log), (Offset(0), vec![]));
     let (base, batch) = (log.end_offset(), mk_batch(0, 200));
-    let placed = Placed { batch: &batch, base_offset: base, leader_epoch: LeaderEpoch(0) };
-    log.append_with(&[placed], Timestamp(START), &mut vec![entry]).unwrap();
-    assert_eq!(replay(&log), (base, vec![entry]), "a roll writes one");
+    let assigned = Placed { batch: &batch, base_offset: base, leader_epoch: LeaderEpoch(0) };
+    log.append_with(&[assigned], Timestamp(START), &mut vec![entry]).unwrap();
+    assert_eq!(replay(&log), (base, vec![entry]), "a roll writes a snapshot");
     log.write_snapshot(&vec![entry, entry]).unwrap();
     assert_eq!(replay(&log), (log.end_offset(), vec![entry, entry]));
     let path = Path::new(FOLDER).join(format!("{:020}.snapshot", log.end_offset().0));
@@ -730,7 +730,7 @@ fn newest_whole_producer_snapshot_is_found() {
     assert_eq!(replay(&log), (base, vec![entry]));
 }
 
-/// What a log promised before the disk stopped.
+/// The guarantees that a log gave before the disk failed.
 #[derive(Debug, Default)]
 struct Promised {
     acknowledged: Offset,
@@ -738,14 +738,14 @@ struct Promised {
     recovery_point: Offset,
 }
 
-/// Appends with a flush or a checkpoint now and then until the disk stops.
+/// Appends batches, with occasional flushes and checkpoints, until the disk fails.
 fn run_until_failure(disk: &MemDisk) -> Promised {
-    let mut promised = Promised::default();
+    let mut guarantees = Promised::default();
     let opened = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default());
-    let Ok(log) = opened else { return promised };
+    let Ok(log) = opened else { return guarantees };
     for index in 0..40 {
         match append(&log, 1 + index % 4, i32::try_from(index / 10).unwrap()) {
-            Ok(appended) => promised.acknowledged = appended.end_offset,
+            Ok(appended) => guarantees.acknowledged = appended.end_offset,
             Err(_) => break,
         }
         let flushed = match index {
@@ -756,10 +756,10 @@ fn run_until_failure(disk: &MemDisk) -> Promised {
         if flushed.is_err() {
             break;
         }
-        promised.flushed = promised.acknowledged;
-        promised.recovery_point = log.recovery_point();
+        guarantees.flushed = guarantees.acknowledged;
+        guarantees.recovery_point = log.recovery_point();
     }
-    promised
+    guarantees
 }
 
 fn changes_of_a_run() -> u64 {
@@ -867,7 +867,7 @@ fn damage_below_the_recovery_point_is_not_hidden_by_it() {
     log.checkpoint().unwrap();
     let last = log.segments.load()[0].offsets.last().unwrap().unwrap();
     let path = log.segments.load()[0].path.clone();
-    // A byte of a record in the batch that the last index entry leads to.
+    // Corrupt one byte in the batch that the last index entry points to.
     disk.open(&path, Open::Existing).unwrap().write_all_at(&[b"?"], u64::from(last.position) + 70).unwrap();
     let recovery_point = Some(log.recovery_point());
     let opened = open(&disk, Opening { recovery_point, ..Opening::default() });
@@ -876,7 +876,7 @@ fn damage_below_the_recovery_point_is_not_hidden_by_it() {
     assert_holds_exactly(&opened, 0);
 }
 
-/// What a partition does to stop: a producer snapshot at the end, then the log.
+/// Shuts a log down as a partition does: writes a producer snapshot at the log end, then closes the log.
 fn stop(log: &Log) -> Opening {
     log.write_snapshot(&Vec::new()).unwrap();
     log.close().unwrap();
@@ -889,14 +889,14 @@ fn stop(log: &Log) -> Opening {
 fn start_after_an_orderly_stop_opens_no_file_of_a_segment() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
-    let opening = stop(&log);
+    let options = stop(&log);
     let before = disk.opens();
-    let opened = open(&disk, opening);
-    assert_eq!(disk.opens() - before, 1, "the epochs");
+    let opened = open(&disk, options);
+    assert_eq!(disk.opens() - before, 1, "only the epoch checkpoint is opened");
     assert_eq!((opened.end_offset(), opened.size_bytes()), (log.end_offset(), log.size_bytes()));
     assert_eq!(opened.scanned_bytes(), 0);
     opened.close().unwrap();
-    assert_eq!(disk.opens() - before, 1, "nothing to close either");
+    assert_eq!(disk.opens() - before, 1, "closing opens no file either");
     let end = opened.end_offset();
     append(&opened, 3, 0).unwrap();
     assert_eq!(opened.end_offset(), end + 3);
@@ -913,15 +913,15 @@ fn lost_index_of_a_durable_segment_takes_nothing_behind_a_gap() {
     let log = mk_log(&disk);
     for offset in (0..400).step_by(4) {
         let batch = mk_batch(offset, 1);
-        let placed = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
-        log.append(&[placed], Timestamp(START)).unwrap();
+        let assigned = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
+        log.append(&[assigned], Timestamp(START)).unwrap();
     }
     assert!(log.segment_count() > 2);
     let stopped = stop(&log);
-    for opening in [stopped, Opening { clean: false, ..stopped }] {
+    for options in [stopped, Opening { clean: false, ..stopped }] {
         let disk = disk.crash(Survival::All);
         disk.remove_file(&Path::new(FOLDER).join("00000000000000000000.index")).unwrap();
-        let opened = open(&disk, opening);
+        let opened = open(&disk, options);
         assert_eq!((opened.segment_count(), opened.end_offset()), (log.segment_count(), log.end_offset()));
         assert_eq!(read_all(&opened, Offset(0)), read_all(&log, Offset(0)));
     }
@@ -950,11 +950,11 @@ fn finished_logs_are_durable_after_one_sync_of_the_disk() {
 fn log_that_became_shorter_after_a_clean_shutdown_is_recovered() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 10);
-    let opening = stop(&log);
+    let options = stop(&log);
     let path = log.segments.load().last().unwrap().path.clone();
     let file = disk.open(&path, Open::Existing).unwrap();
     file.set_len(file.len().unwrap() - 1).unwrap();
-    let opened = open(&disk, opening);
+    let opened = open(&disk, options);
     assert!(opened.end_offset() < log.end_offset() && opened.repair().is_some());
     assert_holds_exactly(&opened, 0);
 }
@@ -977,7 +977,7 @@ fn damage_in_the_middle_cuts_the_log_there() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Any sequence of operations leaves a log that holds the offsets a list would hold, also after a restart.
+    /// After any sequence of operations and restarts, the log contains exactly the offsets that a simple list would.
     #[test]
     fn log_behaves_like_a_list(steps in proptest::collection::vec((0_u8..8, 0_i64..100), 1..40)) {
         let disk = MemDisk::new();
@@ -1043,7 +1043,7 @@ fn damage_that_whole_batches_follow_is_refused_where_only_the_last_batch_can_be_
     };
     let size = |path: &Path| written.open(path, Open::Existing).unwrap().len().unwrap();
 
-    // In a record, in the length field, in the base offset that no CRC covers.
+    // Damage in a record, in the length field, and in the base offset, which the CRC does not cover.
     for (position, bytes) in [(70, &[0xff][..]), (8, &[0x7f; 4]), (7, &[9])] {
         let disk = change(&first, position, bytes);
         let before = disk.read(&first).unwrap();
@@ -1051,28 +1051,28 @@ fn damage_that_whole_batches_follow_is_refused_where_only_the_last_batch_can_be_
         assert_eq!((path, position), (first.clone(), 0));
         assert_eq!(disk.read(&first).unwrap(), before);
     }
-    // The end of a segment that another follows.
+    // Damage at the end of a segment that is not the last one.
     let disk = change(&first, size(&first) - 1, &[0xff]);
     assert!(matches!(open_strict(&disk), Err(StorageError::Corrupt { .. })));
-    // The last batch of all, and what never became a batch.
+    // Damage in the very last batch, and trailing zeros, are both repaired.
     let last = segments(&written).pop().unwrap();
     let end = mk_log(&written.crash(Survival::All)).end_offset();
     assert!(open_strict(&change(&last, size(&last) - 1, &[0xff])).unwrap() < end);
     assert_eq!(open_strict(&change(&last, size(&last), &[0; 500])).unwrap(), end);
-    // A recovery point vouches for the segments below it.
+    // Segments below the recovery point are not checked.
     let disk = change(&first, 70, &[0xff]);
-    let opening = Opening { recovery_point: Some(end), ..strict };
-    let log = Log::open(Arc::new(disk), Path::new(FOLDER), mk_config(), opening).unwrap();
+    let options = Opening { recovery_point: Some(end), ..strict };
+    let log = Log::open(Arc::new(disk), Path::new(FOLDER), mk_config(), options).unwrap();
     assert_eq!(log.end_offset(), end);
 }
 
 #[test]
 fn indexes_without_their_segment_lead_nobody_astray() {
     let disk = MemDisk::new();
-    let kept = ["index", "timeindex"].map(|kind| Path::new(FOLDER).join(format!("{:020}.{kind}", 0)));
+    let index_files = ["index", "timeindex"].map(|kind| Path::new(FOLDER).join(format!("{:020}.{kind}", 0)));
     disk.create_dir_all(Path::new(FOLDER)).unwrap();
-    disk.replace(&kept[0], &[0, 0, 0, 0, 0, 0, 9, 9].repeat(4), false).unwrap();
-    disk.replace(&kept[1], &[0; 48], false).unwrap();
+    disk.replace(&index_files[0], &[0, 0, 0, 0, 0, 0, 9, 9].repeat(4), false).unwrap();
+    disk.replace(&index_files[1], &[0; 48], false).unwrap();
     let log = mk_log(&disk);
     append(&log, 3, 0).unwrap();
     assert!(!log.read(Offset(0), to_end()).unwrap().is_empty());
@@ -1093,6 +1093,6 @@ fn epochs_of_records_that_a_crash_brings_back_are_found_in_them() {
         let opened = open(&disk.crash(Survival::All), Opening { start_offset, ..Opening::default() });
         assert_eq!((opened.start_offset(), opened.epochs()), (Offset(0), before.clone()));
     }
-    let noted = Opening { start_offset: Some(Offset(6)), ..Opening::default() };
-    assert_eq!(open(&disk.crash(Survival::All), noted).epochs(), log.epochs());
+    let stored = Opening { start_offset: Some(Offset(6)), ..Opening::default() };
+    assert_eq!(open(&disk.crash(Survival::All), stored).epochs(), log.epochs());
 }

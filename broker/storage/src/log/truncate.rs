@@ -1,6 +1,7 @@
-//! Deletion at the end of a log, where a follower has records that its leader does not have.
+//! Truncation at the end of a log, for a follower that has records that its leader does not have.
 //!
-//! A crash leaves a prefix of the log without a hole: each segment is durably gone before the one in front of it changes.
+//! A crash leaves a prefix of the log without gaps, because each segment's removal is durable before the previous segment
+//! changes.
 //! Afterwards the owner restores its producer state with [`Log::replay`].
 
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use crate::error::{Context as _, StorageError};
 use crate::segment::{Indexer, Segment};
 
 impl Log {
-    /// The log end offset after [`Log::truncate_to`]. The owner must lower its stored recovery point to it beforehand.
+    /// Returns the log end offset that [`Log::truncate_to`] would leave. The owner must first lower its stored recovery point to
+    /// it.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`.
@@ -29,7 +31,7 @@ impl Log {
         }
     }
 
-    /// Removes the batch that holds `offset` and all later ones. Returns whether there was any.
+    /// Removes the batch that contains `offset` and all later batches. Returns whether any batch was removed.
     ///
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
@@ -43,16 +45,16 @@ impl Log {
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
         let segments = self.segments.load_full();
-        // The first segment stays even without batches: after a crash only its name tells where the log ends.
-        let (kept, removed) =
+        // Keep the first segment even if it becomes empty, because after a crash only its name records the log end offset.
+        let (retained, removed) =
             segments.split_at(segments.partition_point(|segment| segment.base_offset < offset).max(1));
-        let last = &kept[kept.len() - 1];
+        let last = &retained[retained.len() - 1];
         let end = self.close_unless_transient(|| last.end_before(offset))?;
         assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
         self.or_close(|| {
             self.begin_truncation(&mut writer, end.offset);
             self.remove_snapshots(end.offset + 1..)?;
-            self.segments.store(Arc::new(kept.to_vec()));
+            self.segments.store(Arc::new(retained.to_vec()));
             self.remove_from_end(removed)?;
             last.truncate(end)?;
             writer.indexer = Some(Indexer::at_end(last, end.position)?.0);
@@ -64,7 +66,7 @@ impl Log {
     /// Removes all batches, epochs and producer snapshots. The next record gets `offset`.
     ///
     /// # Errors
-    /// `OutOfRange` for an offset that no log can have, and disk errors, which close the log.
+    /// `OutOfRange` for a negative or too large offset. Disk errors, which close the log.
     pub fn truncate_fully(&self, offset: Offset) -> Result<(), StorageError> {
         if !(Offset::ZERO..OFFSET_MAX).contains(&offset) {
             return Err(self.out_of_range(offset));
@@ -97,7 +99,7 @@ impl Log {
     fn remove_from_end(&self, removed: &[Arc<Segment>]) -> Result<(), StorageError> {
         for segment in removed.iter().rev() {
             segment.remove(&*self.disk)?;
-            self.disk.sync_dir(&self.folder).context("sync folder", &self.folder)?;
+            self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use super::{Segment, SegmentEnd, batch_size};
 use crate::error::StorageError;
 use crate::index::{OffsetEntry, TimeEntry};
 
-/// The indexing state of the segment that is being written. New entries wait in memory, so indexing cannot fail.
+/// The indexing state of the segment that is being written. New entries are buffered in memory, so indexing cannot fail.
 #[derive(Debug)]
 pub(crate) struct Indexer {
     /// Bytes since the last entry of the offset index.
@@ -34,7 +34,7 @@ impl Default for Indexer {
 }
 
 impl Indexer {
-    /// The state at the last entries of the indexes of a segment with `size` bytes.
+    /// Restores the indexer from the last index entries of a segment with `size` bytes.
     pub(crate) fn at_last_entry(segment: &Segment, size: u32) -> Result<Self, StorageError> {
         let first = segment.walk(0, size).next().transpose()?;
         let mut indexer =
@@ -47,7 +47,7 @@ impl Indexer {
         Ok(indexer)
     }
 
-    /// The state at the end of a segment that holds whole batches up to `size`, and that end.
+    /// Restores the indexer at the end of a segment, which must have complete batches up to `size`. Also returns that end.
     pub(crate) fn at_end(segment: &Segment, size: u32) -> Result<(Self, SegmentEnd), StorageError> {
         let corrupt =
             |position: u32, reason| Err(StorageError::corrupt(&segment.path, position.into(), reason));
@@ -66,14 +66,14 @@ impl Indexer {
             };
         }
         if end.position != size {
-            return corrupt(end.position, "last batch is not whole");
+            return corrupt(end.position, "last batch is incomplete");
         }
         indexer.unindexed_bytes = size - indexed;
         segment.set_max_timestamp(indexer.max_timestamp);
         Ok((indexer, end))
     }
 
-    /// Indexes the batch at `position`. The header has the offsets of the log.
+    /// Indexes the batch at `position`. The header contains the offsets assigned in the log.
     pub(crate) fn add(
         &mut self,
         segment: &Segment,
@@ -94,7 +94,7 @@ impl Indexer {
         self.unindexed_bytes = self.unindexed_bytes.saturating_add(batch_size(header));
     }
 
-    /// Adds the largest timestamp to the time index. The last entry of a finished segment must have it.
+    /// Adds the largest timestamp to the time index. The last entry of an inactive segment must contain that timestamp.
     pub(crate) fn index_time(&mut self, segment: &Segment) {
         if self.max_timestamp > self.indexed_timestamp
             && let Some(relative_offset) = relative(segment, self.offset_of_max_timestamp)

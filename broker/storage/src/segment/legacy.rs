@@ -1,5 +1,5 @@
-//! Entries of the message formats 0 and 1, which Kafka wrote before 0.11. The log never writes them. It steps over them, so
-//! that recovery does not take them for damage, and returns them to readers unchanged.
+//! Entries in the message formats 0 and 1, which Kafka wrote before 0.11. The log never writes them. It parses their headers so
+//! that recovery does not mistake them for damage, and returns them to readers unchanged.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -25,7 +25,7 @@ pub(super) fn is_legacy(bytes: &[u8]) -> bool {
     matches!(bytes.get(MAGIC_AT), Some(0 | 1))
 }
 
-/// Describes an entry as a batch of one offset.
+/// Parses a legacy entry as the header of a batch with one offset.
 pub(super) fn parse_header(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     let Some(bytes) = bytes.first_chunk::<ENTRY_BYTES_MIN>() else {
         return Err(BatchError::Truncated { needed: ENTRY_BYTES_MIN, available: bytes.len() });

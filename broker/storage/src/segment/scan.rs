@@ -1,4 +1,4 @@
-//! Walks through the batches of a segment: headers alone for lookups, whole batches with their CRC for recovery.
+//! Iterates over the batches of a segment. Lookups read only the headers. Recovery reads whole batches and checks their CRCs.
 
 use bytes::{Buf as _, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
@@ -9,13 +9,14 @@ use crate::error::StorageError;
 
 /// Bytes read at once while walking headers.
 const WALK_BYTES: usize = 4 * 1024;
-/// The same for a walk over many batches.
+/// Bytes read at once while walking the headers of many batches.
 const FAR_WALK_BYTES: usize = 64 * 1024;
 /// Bytes read at once while checking whole batches.
 const CHECK_BYTES: usize = 1024 * 1024;
 /// The position of the attributes in a batch of format 2.
 const CRC_COVERS_FROM: u64 = 21;
-/// The bytes that a search for a batch checks, beyond the size of the file. Records can contain what looks like headers.
+/// A search for a valid batch checks at most the file size plus this many bytes. The limit is needed because record data can look
+/// like batch headers.
 const SEARCH_EXTRA_BYTES_MAX: u64 = 256 << 20;
 
 /// Yields the position and header of each batch in a range that is known to hold whole batches.
@@ -33,7 +34,7 @@ impl<'a> HeaderWalk<'a> {
         Self { segment, position, end, chunk: Vec::new(), chunk_start: 0, chunk_bytes: WALK_BYTES }
     }
 
-    /// Reads larger chunks.
+    /// Reads larger chunks, which is faster for long walks.
     pub(crate) fn far(self) -> Self {
         Self { chunk_bytes: FAR_WALK_BYTES, ..self }
     }
@@ -67,7 +68,7 @@ impl Iterator for HeaderWalk<'_> {
         }
         let position = self.position;
         let header = self.header();
-        // After an error, or a batch that claims to end beyond the range, there is nothing to go on with.
+        // Stop after an error, or after a batch whose declared size extends past the range.
         let next = header.as_ref().ok().and_then(|header| position.checked_add(batch_size(header)));
         self.position = next.unwrap_or(self.end).min(self.end);
         Some(header.map(|header| (position, header)))
@@ -82,7 +83,7 @@ pub(crate) struct Checked {
     pub(crate) batch: Option<RecordBatch>,
 }
 
-/// Reads whole batches off the file and checks each one's CRC. Ends before the first that is not whole.
+/// Reads batches from the file and checks their CRCs. It stops at the first batch that is truncated or corrupt.
 pub(crate) struct BatchCheck<'a> {
     segment: &'a Segment,
     position: u64,
@@ -95,7 +96,7 @@ impl<'a> BatchCheck<'a> {
         Self { segment, position: position.into(), chunk: Bytes::new(), damage: None }
     }
 
-    /// Why the walk ended before the end of the file.
+    /// Returns the reason why the iteration stopped before the end of the file.
     pub(crate) fn damage(&self) -> Option<&BatchError> {
         self.damage.as_ref()
     }
@@ -121,7 +122,7 @@ impl<'a> BatchCheck<'a> {
         Ok(Checked { position: self.position, header: *batch.header(), batch: Some(batch) })
     }
 
-    /// The size that the next batch claims, or that of a header if it has no valid one.
+    /// Returns the declared size of the next batch, or the size of a header if its header is invalid.
     pub(crate) fn claimed_bytes(&self) -> u64 {
         parse_header(&self.chunk).map_or(BATCH_HEADER_BYTES, |header| header.size_bytes()) as u64
     }
@@ -198,8 +199,8 @@ impl Iterator for BatchCheck<'_> {
     }
 }
 
-/// The position of the first whole batch at or after `from`, wherever it begins. A search that reaches its limit returns
-/// the position that it could not check.
+/// Searches byte by byte for the first valid batch at or after `from`, and returns its position. If the search reaches its limit,
+/// it returns the position that it could not check.
 pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u64>, StorageError> {
     let size = segment.file_size()?;
     let mut first_end = from;
@@ -214,14 +215,14 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
             ];
         let read = segment.read_at(&mut chunk, start)?;
         if chunk.iter().fold(0, |all, byte| all | byte) == 0 {
-            // The rest of a preallocated segment.
+            // Skip the zeros at the end of a preallocated segment.
             continue;
         }
         for at in 0..read.min(CHECK_BYTES) {
             let position = start + at as u64;
             let Ok(header) = parse_header(&chunk[at..read]) else { continue };
             let bytes = u64::from(batch_size(&header));
-            // No CRC covers the base offset, which can be the damage of the first batch.
+            // The CRC does not cover the base offset, so in the first batch that field may be the damaged part.
             let can_follow = position == from || offsets.contains(&header.base_offset);
             let is_legacy = legacy::is_legacy(&chunk[at..read]);
             if position == from && !is_legacy {

@@ -55,8 +55,8 @@ fn all(log: &Log) -> Vec<AbortedTransaction> {
     log.aborted_transactions(Offset(0), Offset(i64::MAX)).unwrap()
 }
 
-fn mk_large_log(disk: &MemDisk, opening: Opening) -> Log {
-    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), opening).unwrap()
+fn mk_large_log(disk: &MemDisk, options: Opening) -> Log {
+    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), options).unwrap()
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn recovery_repairs_the_entries_beyond_the_recovery_point_and_writes_no_others()
     let log = mk_large_log(&disk, Opening::default());
     let mut aborted = transact(&log, 200);
     log.checkpoint().unwrap();
-    let opening = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
+    let options = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
     let durable = aborted.len() as u64 * ENTRY_BYTES;
     aborted.extend(transact(&log, 9));
     let (path, whole) = (segment_file(0, "txnindex"), disk.read(&segment_file(0, "txnindex")).unwrap());
@@ -161,11 +161,11 @@ fn recovery_repairs_the_entries_beyond_the_recovery_point_and_writes_no_others()
     for damage in damages {
         let disk = disk.crash(Survival::All);
         damage(&disk);
-        assert_eq!(all(&mk_large_log(&disk, opening)), aborted);
+        assert_eq!(all(&mk_large_log(&disk, options)), aborted);
         assert_eq!(disk.read(&path).unwrap(), whole);
     }
     let before = disk.crash(Survival::None);
-    assert_eq!(all(&mk_large_log(&before, opening)).len() as u64 * ENTRY_BYTES, durable);
+    assert_eq!(all(&mk_large_log(&before, options)).len() as u64 * ENTRY_BYTES, durable);
 }
 
 #[test]
@@ -192,11 +192,11 @@ fn durable_index_is_rebuilt_on_request_and_where_files_show_a_loss() {
         (&|disk| (lose(disk), overwrite(disk, &second.with_file_name(REBUILD_MARKER), 0, b"")).0, false),
     ];
     for (number, (damage, rebuilds_aborted_index)) in cases.into_iter().enumerate() {
-        for opening in [clean, Opening { clean: false, ..clean }] {
+        for options in [clean, Opening { clean: false, ..clean }] {
             let disk = disk.crash(Survival::All);
             damage(&disk);
-            assert_eq!(all(&open(&disk, Opening { rebuilds_aborted_index, ..opening })), aborted, "{number}");
-            assert_eq!(all(&open(&disk.crash(Survival::None), opening)), aborted, "{number} is durable");
+            assert_eq!(all(&open(&disk, Opening { rebuilds_aborted_index, ..options })), aborted, "{number}");
+            assert_eq!(all(&open(&disk.crash(Survival::None), options)), aborted, "{number} is durable");
             assert_eq!(files(&disk, REBUILD_MARKER).len(), 0);
         }
     }
@@ -208,15 +208,15 @@ fn durable_index_is_rebuilt_on_request_and_where_files_show_a_loss() {
 fn rebuild_that_a_crash_interrupts_is_repeated() {
     let written = MemDisk::new();
     let log = open(&written, Opening::default());
-    let (aborted, opening) = (transact(&log, 12), Opening { clean: false, ..stop(&log) });
+    let (aborted, options) = (transact(&log, 12), Opening { clean: false, ..stop(&log) });
     for extension in ["txnindex", "index"] {
         written.remove_file(&segment_file(0, extension)).unwrap();
     }
     let reopen = |disk: &MemDisk| {
-        drop(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), opening))
+        drop(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), options))
     };
     let check =
-        |crash: &milena_storage::disk::Crash, (): &()| assert_eq!(all(&open(&crash.disk, opening)), aborted);
+        |crash: &milena_storage::disk::Crash, (): &()| assert_eq!(all(&open(&crash.disk, options)), aborted);
     milena_storage::disk::crash_everywhere(|| written.crash(Survival::All), reopen, check);
 }
 
@@ -238,9 +238,9 @@ fn entries_beyond_the_end_of_a_shortened_log_do_not_hide_later_commits() {
     let disk = MemDisk::new();
     let log = mk_large_log(&disk, Opening::default());
     transact(&log, 1);
-    let opening = stop(&log);
+    let options = stop(&log);
     disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(0).unwrap();
-    assert_eq!(all(&mk_large_log(&disk, opening)), []);
+    assert_eq!(all(&mk_large_log(&disk, options)), []);
 }
 
 #[test]
@@ -248,14 +248,14 @@ fn rebuild_that_meets_damage_names_the_way_to_skip_it() {
     let disk = MemDisk::new();
     let log = mk_large_log(&disk, Opening::default());
     let aborted = transact(&log, 2);
-    let opening = stop(&log);
+    let options = stop(&log);
     overwrite(&disk, &segment_file(0, "log"), data(0).size_bytes() as u64 + 65, b"?");
-    let rebuilding = Opening { rebuilds_aborted_index: true, ..opening };
+    let rebuilding = Opening { rebuilds_aborted_index: true, ..options };
     let error =
         Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), rebuilding).unwrap_err();
     assert!(error.to_string().contains(REBUILD_MARKER), "{error}");
     disk.remove_file(&std::path::Path::new(FOLDER).join(REBUILD_MARKER)).unwrap();
-    assert_eq!(all(&mk_large_log(&disk, opening)), aborted);
+    assert_eq!(all(&mk_large_log(&disk, options)), aborted);
 }
 
 #[test]
@@ -263,11 +263,11 @@ fn rebuild_that_meets_damage_keeps_the_later_entries_of_the_old_index() {
     let disk = MemDisk::new();
     let log = mk_large_log(&disk, Opening::default());
     transact(&log, 4);
-    let (opening, index) = (stop(&log), segment_file(0, "txnindex"));
+    let (options, index) = (stop(&log), segment_file(0, "txnindex"));
     overwrite(&disk, &index, 9, b"?");
     overwrite(&disk, &segment_file(0, "log"), 2 * log.size_bytes() / 4 - 1, b"?");
     let (before, rebuilding) =
-        (disk.read(&index).unwrap(), Opening { rebuilds_aborted_index: true, ..opening });
+        (disk.read(&index).unwrap(), Opening { rebuilds_aborted_index: true, ..options });
     assert!(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), rebuilding).is_err());
     assert_eq!(disk.read(&index).unwrap(), before);
 }
@@ -292,12 +292,12 @@ fn ordinary_traces_of_a_crash_cause_no_rebuild() {
         (&tear(before_last), after_crash(before_last + 1), false),
         (&tear(before_last), after_crash(last), true),
     ];
-    // Only a rebuild brings these entries back.
+    // Only a rebuild restores these entries.
     disk.remove_file(&segment_file(0, "txnindex")).unwrap();
-    for (number, (damage, opening, is_rebuilt)) in cases.into_iter().enumerate() {
+    for (number, (damage, options, is_rebuilt)) in cases.into_iter().enumerate() {
         let disk = disk.crash(Survival::All);
         damage(&disk);
-        assert_eq!(all(&open(&disk, opening)) == aborted, is_rebuilt, "{number}");
+        assert_eq!(all(&open(&disk, options)) == aborted, is_rebuilt, "{number}");
     }
 }
 
@@ -323,9 +323,9 @@ fn lookups_and_starts_read_no_more_than_they_need() {
     let block_bytes = 120 * ENTRY_BYTES;
     assert!(bytes_to_look_up(5_994) < 2 * block_bytes, "the end is searched first");
     assert!((0..5_900).step_by(6).all(|from| bytes_to_look_up(from) <= 7 * block_bytes));
-    let opening = stop(&log);
+    let options = stop(&log);
     let disk = disk.crash(Survival::All);
-    mk_large_log(&disk, opening);
+    mk_large_log(&disk, options);
     assert!(disk.bytes_read() < 100, "a clean start reads only the epochs");
 }
 
@@ -348,8 +348,8 @@ fn recovery_keeps_only_entries_that_ascend_below_the_recovery_point() {
     overwrite(&disk, &path, 2 * ENTRY_BYTES, &whole[34..]);
     // The second marker has the offset 3.
     for recovery_point in [3, 4] {
-        let opening = Opening { recovery_point: Some(Offset(recovery_point)), ..Opening::default() };
-        assert_eq!(all(&mk_large_log(&disk.crash(Survival::All), opening)), aborted, "{recovery_point}");
+        let options = Opening { recovery_point: Some(Offset(recovery_point)), ..Opening::default() };
+        assert_eq!(all(&mk_large_log(&disk.crash(Survival::All), options)), aborted, "{recovery_point}");
     }
 }
 

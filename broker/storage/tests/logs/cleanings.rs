@@ -1,4 +1,4 @@
-//! The parts of a cleaning: which segments become one, which emptied batches stay, and what an interrupted swap leaves.
+//! Compaction: which segments are merged, which emptied batches are retained, and recovery from an interrupted swap.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -166,9 +166,9 @@ fn large_cleaning_writes_in_pieces_and_keeps_the_modification_time() {
     let mut cleaning = log.cleaning(Offset(0)..Offset(5), mk_rules(0), &mut |_| true).unwrap();
     let group = cleaning.next_group().unwrap();
     let mut cleaned = log.begin_cleaned(&group).unwrap();
-    let mut pace =
+    let mut throttle =
         |_| (written.push(disk.read(&segment_file(0, "log.cleaned")).unwrap().len() / 600_000), true).1;
-    cleaning.fill(&group, &mut cleaned, &mut pace).unwrap();
+    cleaning.fill(&group, &mut cleaned, &mut throttle).unwrap();
     assert!(log.swap(cleaned).unwrap());
     assert_eq!(written, [0, 0, 2, 2, 4]);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Compaction against a list: of each key the last record stays where it was, tombstones until their time is over.
+//! Tests compaction against a model. The last record of each key keeps its offset, and tombstones remain until their horizon.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -16,22 +16,22 @@ const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 const RETENTION_MS: i64 = 1_000;
 
-/// What a record is expected to be: key, value, timestamp.
+/// The expected key, value and timestamp of a record.
 type Expected = (String, Option<String>, i64);
 
-/// A log that forgets nothing but what it should.
+/// A reference model of a compacted log.
 #[derive(Default)]
 struct Model {
-    /// By offset, with the base offset of the batch.
+    /// The records by offset, each with the base offset of its batch.
     records: BTreeMap<i64, (i64, Expected)>,
-    /// Of batches with a tombstone that was seen by a cleaning.
+    /// The delete horizon of each batch in which a compaction has found a tombstone.
     horizons: BTreeMap<i64, i64>,
     /// Last sequence and last offset of each producer.
     producers: BTreeMap<i64, (i32, i64)>,
 }
 
 impl Model {
-    /// Everything below `end` was cleaned; segments up to `touched` were written again.
+    /// Applies a compaction of everything below `end`, which rewrote the segments below `touched`.
     fn clean(&mut self, end: i64, touched: i64, now: i64) {
         let last: HashMap<String, i64> =
             self.records.range(..end).map(|(offset, (_, (key, ..)))| (key.clone(), *offset)).collect();
@@ -47,7 +47,8 @@ impl Model {
         }
     }
 
-    /// A table that is full knows some keys of the batch that it has no room for: older records of those may go.
+    /// A full key table may hold some keys of the batch that did not fit, so the log may have dropped older records of those
+    /// keys.
     fn drop_superseded(&mut self, log: &Log, end: i64) {
         let found: BTreeSet<i64> =
             records_of(&batches_of(log)).iter().map(|record| record.offset.0).collect();
@@ -57,7 +58,7 @@ impl Model {
     }
 }
 
-/// One batch: codec, producer if any, and a key with its value, or a tombstone, for each record.
+/// A batch to append: the codec, an optional producer, and for each record its key and whether it has a value.
 #[derive(Debug, Clone)]
 struct Written {
     codec: usize,
@@ -68,7 +69,7 @@ struct Written {
 #[derive(Debug, Clone)]
 enum Step {
     Append(Written),
-    /// After so much time, with a table of at most so many keys.
+    /// Compacts after `elapsed_ms`, with a table of at most `keys_max` keys.
     Clean {
         elapsed_ms: i64,
         keys_max: u64,
@@ -135,8 +136,8 @@ fn assert_same(log: &Log, model: &Model) {
         model.records.iter().map(|(offset, (_, record))| (*offset, record.clone())).collect();
     assert_eq!(found, expected);
     for (producer, last) in &model.producers {
-        let of_producer = |batch: &&RecordBatch| batch.header().producer_id.0 == *producer;
-        let header = *batches.iter().rfind(of_producer).expect("its last batch is kept").header();
+        let is_from_producer = |batch: &&RecordBatch| batch.header().producer_id.0 == *producer;
+        let header = *batches.iter().rfind(is_from_producer).expect("its last batch is kept").header();
         assert_eq!((header.last_sequence(), header.last_offset().0), *last);
     }
     let ends: Vec<i64> = batches.iter().map(|batch| batch.header().last_offset().0).collect();
@@ -185,7 +186,7 @@ proptest! {
     }
 }
 
-/// A log of small segments with one batch each, so that everything but the last batch can be cleaned.
+/// Opens a log with one batch per segment, so that everything except the last batch can be compacted.
 fn mk_log(disk: &MemDisk) -> Log {
     let config = LogConfig { segment_bytes: 1, ..mk_config() };
     Log::open(Arc::new(disk.clone()), support::FOLDER.as_ref(), config, Opening::default()).unwrap()
@@ -210,7 +211,7 @@ fn mk_marker(producer: i64, kind: ControlRecordType) -> RecordBatch {
     builder.build()
 }
 
-/// Base offsets of data batches and of markers.
+/// Returns the base offsets of the remaining data batches and of the remaining markers.
 fn kept(log: &Log) -> (Vec<i64>, Vec<i64>) {
     let (markers, data): (Vec<_>, Vec<_>) =
         batches_of(log).into_iter().partition(|batch| batch.header().attributes.is_control());
@@ -246,10 +247,10 @@ fn markers_go_after_their_records_and_their_time() {
     let once = |now| clean(&log, Offset(0)..end, mk_rules(now)).unwrap();
 
     once(1_000);
-    assert_eq!(kept(&log), (vec![4, 6], vec![2, 3, 5, 7]), "markers outlive the records they judge");
+    assert_eq!(kept(&log), (vec![4, 6], vec![2, 3, 5, 7]), "markers outlive the records of their transactions");
     assert_eq!(log.aborted_transactions(Offset(0), Offset(8)).unwrap(), [aborted], "carried over");
     once(1_000);
-    assert_eq!(kept(&log).1, [2, 3, 5, 7], "no record is left, their time begins");
+    assert_eq!(kept(&log).1, [2, 3, 5, 7], "no record is left, so the markers get a delete horizon");
     assert_eq!(log.aborted_transactions(Offset(0), Offset(8)).unwrap(), []);
     once(1_000 + mk_rules(0).delete_retention_ms - 1);
     assert_eq!(kept(&log).1, [2, 3, 5, 7]);

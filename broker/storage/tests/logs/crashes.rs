@@ -1,7 +1,7 @@
-//! The process or the machine stops at every single write: what was promised is there, nothing else appears.
+//! Crashes the process or the machine at every write. All guaranteed records must survive, and no other records may appear.
 //!
-//! Promised is what was acknowledged, when the process stops; what was flushed, when the machine does. Appends and rolls
-//! are cut in the tests of the log itself; here it is what takes things away.
+//! Acknowledged records must survive a process crash, and flushed records must survive a machine crash. The log's unit tests
+//! cover crashes during appends and rolls. This file covers the operations that remove data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,7 +19,7 @@ const NOW: i64 = 1_700_000_000_000;
 const RECORDS: i64 = 24;
 const KEYS: i64 = 5;
 
-/// The record at `offset`: one of five keys, every seventh a tombstone.
+/// Builds the record for `offset`. It has one of five keys, and every seventh record is a tombstone.
 fn mk_batch(offset: i64) -> RecordBatch {
     let (key, value) = (format!("key {}", offset % KEYS), format!("{offset:0100}"));
     let value = (offset % 7 != 0).then_some(value.as_bytes());
@@ -33,11 +33,11 @@ fn mk_batch(offset: i64) -> RecordBatch {
     builder.build()
 }
 
-fn try_open(disk: &MemDisk, opening: Opening) -> Result<Log, StorageError> {
-    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), opening)
+fn try_open(disk: &MemDisk, options: Opening) -> Result<Log, StorageError> {
+    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), options)
 }
 
-/// A log of many segments; everything but the end is durable.
+/// Builds a log with many segments. All but its last records are durable.
 fn mk_disk() -> MemDisk {
     let disk = MemDisk::new();
     let log = open(&disk, Opening::default());
@@ -59,16 +59,16 @@ fn offsets(log: &Log) -> BTreeSet<i64> {
         .collect()
 }
 
-/// Every record is one that was appended, at its offset.
+/// Asserts that every record in the log is the one that was appended at its offset.
 fn assert_nothing_else(log: &Log) {
     for record in records_of(&batches_of(log)) {
         let expected = mk_batch(record.offset.0).records().unwrap().next().unwrap().unwrap();
-        let there = (record.key, record.value, record.timestamp);
-        assert_eq!(there, (expected.key, expected.value, expected.timestamp), "offset {}", record.offset);
+        let present = (record.key, record.value, record.timestamp);
+        assert_eq!(present, (expected.key, expected.value, expected.timestamp), "offset {}", record.offset);
     }
 }
 
-/// The log that a restart opens goes on: it takes the next record and finds it again.
+/// Asserts that a reopened log accepts another record and returns it.
 fn assert_goes_on(log: &Log) {
     let end = log.end_offset();
     append(log, &mk_batch(end.0), 1).unwrap();
@@ -76,15 +76,15 @@ fn assert_goes_on(log: &Log) {
     assert_nothing_else(log);
 }
 
-/// What a log is opened with after a crash.
+/// Returns the options for opening the log after a crash, read from the checkpoint files.
 fn opening(crash: &Crash) -> Opening {
     let key = PartitionKey::of_folder("truck_gps-0").unwrap();
-    let folder = Path::new(DATA);
+    let data_dir = Path::new(DATA);
     Opening {
-        recovery_point: dir::read_recovery_points(&crash.disk, folder)
+        recovery_point: dir::read_recovery_points(&crash.disk, data_dir)
             .unwrap()
             .and_then(|points| points.get(&key).copied()),
-        start_offset: dir::read_start_offsets(&crash.disk, folder).unwrap().get(&key).copied(),
+        start_offset: dir::read_start_offsets(&crash.disk, data_dir).unwrap().get(&key).copied(),
         ..Opening::default()
     }
 }
@@ -93,7 +93,7 @@ fn of_log(offset: Offset) -> dir::Offsets {
     BTreeMap::from([(PartitionKey::of_folder("truck_gps-0").unwrap(), offset)])
 }
 
-/// Cleans, appends, cleans again, notes how far; yields the end of what was flushed.
+/// Twice compacts, writes the cleaner checkpoint and appends. Stores the flushed end offset in `flushed`.
 fn compact_twice(disk: &MemDisk, flushed: &mut Offset) -> Result<(), StorageError> {
     let log = try_open(disk, Opening { may_have_gaps: true, ..Opening::default() })?;
     let mut dirty = Offset(0);
@@ -120,24 +120,24 @@ fn compaction_cut_at_any_write_keeps_the_last_record_of_every_key() {
         flushed.0
     };
     let crashes = crash_everywhere(mk_disk, scenario, |crash, flushed| {
-        let opening = Opening { may_have_gaps: true, ..opening(crash) };
-        let log = open(&crash.disk, opening);
-        let there = offsets(&log);
+        let options = Opening { may_have_gaps: true, ..opening(crash) };
+        let log = open(&crash.disk, options);
+        let present = offsets(&log);
         let context = || format!("{:?} step {}", crash.survival, crash.step);
         assert!(log.end_offset().0 >= *flushed, "{}: {} of {flushed}", context(), log.end_offset());
         let end = log.end_offset().0;
         for key in 0..KEYS {
             let last = (0..*flushed).rev().find(|offset| offset % KEYS == key).unwrap();
-            let later = there.range(last..).any(|offset| offset % KEYS == key);
-            assert!(later, "{}: key {key} of {there:?}", context());
+            let later = present.range(last..).any(|offset| offset % KEYS == key);
+            assert!(later, "{}: key {key} of {present:?}", context());
         }
-        assert!(there.iter().all(|offset| *offset < end));
+        assert!(present.iter().all(|offset| *offset < end));
         assert_nothing_else(&log);
         assert_goes_on(&log);
         let names = crash.disk.list(Path::new(FOLDER)).unwrap();
-        let is_over =
+        let is_leftover =
             |name: &str| [".cleaned", ".swap", ".deleted"].iter().any(|ending| name.ends_with(ending));
-        assert!(!names.iter().any(|entry| is_over(&entry.name)), "{names:?}");
+        assert!(!names.iter().any(|entry| is_leftover(&entry.name)), "{names:?}");
         let end = log.active_base_offset();
         clean(&log, log.start_offset()..end, mk_rules(NOW + 9)).unwrap();
         let below: Vec<i64> = offsets(&log).range(..end.0).copied().collect();
@@ -158,15 +158,15 @@ fn crash_while_a_swap_is_completed_is_recovered() {
         torn.fail_after(step);
         let _ = compact_twice(&torn, &mut flushed);
         let prepare = || torn.crash(milena_storage::Survival::All);
-        let opening = Opening { may_have_gaps: true, ..Opening::default() };
-        let whole = offsets(&open(&prepare(), opening));
+        let options = Opening { may_have_gaps: true, ..Opening::default() };
+        let whole = offsets(&open(&prepare(), options));
         crash_everywhere(
             prepare,
-            |disk| drop(try_open(disk, opening)),
+            |disk| drop(try_open(disk, options)),
             |crash, ()| {
                 if crash.is_of_process() {
                     assert_eq!(
-                        offsets(&open(&crash.disk, opening)),
+                        offsets(&open(&crash.disk, options)),
                         whole,
                         "step {step}, then {}",
                         crash.step
@@ -177,39 +177,39 @@ fn crash_while_a_swap_is_completed_is_recovered() {
     }
 }
 
-/// What a client or a configuration was promised.
+/// The guarantees that were given before the crash.
 #[derive(Debug, Clone, Copy)]
 struct Kept {
-    /// Records below may be gone; they are, once `is_sure`.
+    /// Records below this offset may be deleted. If `is_sure` is true, they must be deleted.
     start: i64,
     is_sure: bool,
-    /// Records from `start` to here are there, whatever crashes.
+    /// Records from `start` up to this offset survive any crash.
     flushed: i64,
-    /// And to here, if only the process does.
+    /// Records up to this offset survive a process crash.
     acknowledged: i64,
 }
 
-fn delete_at_the_start(disk: &MemDisk, kept: &mut Kept) -> Result<(), StorageError> {
-    let folder = Path::new(DATA);
+fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Kept) -> Result<(), StorageError> {
+    let data_dir = Path::new(DATA);
     let log = try_open(disk, Opening::default())?;
     log.flush()?;
-    kept.flushed = RECORDS;
-    dir::write_recovery_points(disk, folder, &of_log(log.recovery_point()))?;
-    // As DeleteRecords: deleted, then noted, then answered.
-    (kept.start, kept.is_sure) = (7, false);
+    guarantees.flushed = RECORDS;
+    dir::write_recovery_points(disk, data_dir, &of_log(log.recovery_point()))?;
+    // As in DeleteRecords: delete, write the checkpoint, then respond.
+    (guarantees.start, guarantees.is_sure) = (7, false);
     log.advance_start(Offset(7))?;
-    dir::write_start_offsets(disk, folder, &of_log(log.start_offset()))?;
-    kept.is_sure = true;
+    dir::write_start_offsets(disk, data_dir, &of_log(log.start_offset()))?;
+    guarantees.is_sure = true;
     for offset in RECORDS..RECORDS + 6 {
         append(&log, &mk_batch(offset), 0)?;
-        kept.acknowledged = offset + 1;
+        guarantees.acknowledged = offset + 1;
     }
-    // As retention: nobody is told.
-    (kept.start, kept.is_sure) = (log.end_offset().0 - 8, false);
+    // As in retention: no client gets a confirmation.
+    (guarantees.start, guarantees.is_sure) = (log.end_offset().0 - 8, false);
     let retention = Retention { bytes_max: Some(900), age_ms_max: None };
     log.delete_old(Timestamp(NOW), retention, log.end_offset())?;
     log.sweep(Timestamp(NOW))?;
-    dir::write_start_offsets(disk, folder, &of_log(log.start_offset()))?;
+    dir::write_start_offsets(disk, data_dir, &of_log(log.start_offset()))?;
     log.close()
 }
 
@@ -217,20 +217,20 @@ fn delete_at_the_start(disk: &MemDisk, kept: &mut Kept) -> Result<(), StorageErr
 fn deletion_at_the_start_cut_at_any_write_takes_nothing_else() {
     let scenario = |disk: &MemDisk| {
         let flushed = RECORDS - 3;
-        let mut kept = Kept { start: 0, is_sure: true, flushed, acknowledged: RECORDS };
-        let _ = delete_at_the_start(disk, &mut kept);
-        kept
+        let mut guarantees = Kept { start: 0, is_sure: true, flushed, acknowledged: RECORDS };
+        let _ = delete_at_the_start(disk, &mut guarantees);
+        guarantees
     };
-    crash_everywhere(mk_disk, scenario, |crash, kept| {
+    crash_everywhere(mk_disk, scenario, |crash, guarantees| {
         let log = open(&crash.disk, opening(crash));
-        let there = offsets(&log);
+        let present = offsets(&log);
         let start = log.start_offset().0;
-        let end = if crash.is_of_process() { kept.acknowledged } else { kept.flushed };
-        let context = || format!("step {} {:?} {kept:?}: {there:?}", crash.step, crash.survival);
-        assert!((kept.start..end).all(|offset| there.contains(&offset)), "{}", context());
-        assert!(!kept.is_sure || start >= kept.start, "{}", context());
+        let end = if crash.is_of_process() { guarantees.acknowledged } else { guarantees.flushed };
+        let context = || format!("step {} {:?} {guarantees:?}: {present:?}", crash.step, crash.survival);
+        assert!((guarantees.start..end).all(|offset| present.contains(&offset)), "{}", context());
+        assert!(!guarantees.is_sure || start >= guarantees.start, "{}", context());
         assert_eq!(
-            there.iter().copied().collect::<Vec<_>>(),
+            present.iter().copied().collect::<Vec<_>>(),
             (start..log.end_offset().0).collect::<Vec<_>>()
         );
         assert_nothing_else(&log);
@@ -240,26 +240,26 @@ fn deletion_at_the_start_cut_at_any_write_takes_nothing_else() {
 
 #[test]
 fn checkpoint_cut_at_any_write_is_the_old_one_or_the_new_one() {
-    let folder = Path::new(DATA);
+    let data_dir = Path::new(DATA);
     let prepare = || {
         let disk = MemDisk::new();
-        disk.create_dir_all(folder).unwrap();
-        dir::write_recovery_points(&disk, folder, &of_log(Offset(1))).unwrap();
+        disk.create_dir_all(data_dir).unwrap();
+        dir::write_recovery_points(&disk, data_dir, &of_log(Offset(1))).unwrap();
         disk
     };
     let scenario = |disk: &MemDisk| {
         let written =
-            (2..5).take_while(|at| dir::write_recovery_points(disk, folder, &of_log(Offset(*at))).is_ok());
+            (2..5).take_while(|at| dir::write_recovery_points(disk, data_dir, &of_log(Offset(*at))).is_ok());
         1 + written.count() as i64
     };
     crash_everywhere(prepare, scenario, |crash, written| {
-        let read = dir::read_recovery_points(&crash.disk, folder).unwrap().unwrap_or_default();
+        let read = dir::read_recovery_points(&crash.disk, data_dir).unwrap().unwrap_or_default();
         let one_more = Offset(written + 1);
         assert!(read == of_log(Offset(*written)) || read == of_log(one_more), "{crash:?} {read:?}");
     });
 }
 
-/// The record at `offset` as the leader has it that the follower's log parted from.
+/// Builds the record at `offset` in the log of a new leader, from which the follower's log has diverged.
 fn mk_other(offset: i64) -> RecordBatch {
     let mut builder = BatchBuilder::default();
     let value = format!("of the leader {offset:0100}");
@@ -271,36 +271,36 @@ fn mk_other(offset: i64) -> RecordBatch {
     builder.build()
 }
 
-/// What a follower has done with its log.
+/// The progress of a follower that truncates its log.
 #[derive(Debug, Clone, Copy)]
 struct Followed {
-    /// Records from here on may be gone; they are, once `is_sure`.
+    /// Records from this offset on may be truncated. If `is_sure` is true, they must be truncated.
     cut: i64,
     is_sure: bool,
-    /// Records below are there, whatever crashes, but for those that may be cut.
+    /// Records below this offset survive any crash, unless they may be truncated.
     flushed: i64,
     /// End of the records of the other leader.
     end: i64,
 }
 
-/// Cuts at `to`, notes the recovery point, and goes on with the other leader's records.
-fn follow_another(disk: &MemDisk, to: i64, followed: &mut Followed) -> Result<(), StorageError> {
-    let folder = Path::new(DATA);
+/// Truncates to `to`, stores the recovery point, and appends the new leader's records.
+fn follow_another(disk: &MemDisk, to: i64, progress: &mut Followed) -> Result<(), StorageError> {
+    let data_dir = Path::new(DATA);
     let log = try_open(disk, Opening::default())?;
     log.checkpoint()?;
-    followed.flushed = RECORDS;
-    dir::write_recovery_points(disk, folder, &of_log(log.recovery_point()))?;
-    followed.cut = to;
+    progress.flushed = RECORDS;
+    dir::write_recovery_points(disk, data_dir, &of_log(log.recovery_point()))?;
+    progress.cut = to;
     if to > 0 {
         log.truncate_to(Offset(to))?
     } else {
         log.truncate_fully(Offset(0)).map(|()| true)?
     };
-    dir::write_recovery_points(disk, folder, &of_log(log.recovery_point()))?;
-    (followed.is_sure, followed.end) = (true, to);
+    dir::write_recovery_points(disk, data_dir, &of_log(log.recovery_point()))?;
+    (progress.is_sure, progress.end) = (true, to);
     for offset in to..to + 7 {
         append(&log, &mk_other(offset), 3)?;
-        followed.end = offset + 1;
+        progress.end = offset + 1;
     }
     log.close()
 }
@@ -309,25 +309,25 @@ fn follow_another(disk: &MemDisk, to: i64, followed: &mut Followed) -> Result<()
 fn truncation_cut_at_any_write_leaves_the_old_log_or_the_new_one() {
     for to in [RECORDS - 1, RECORDS / 2, 1, 0] {
         let scenario = |disk: &MemDisk| {
-            let mut followed = Followed { cut: RECORDS, is_sure: false, flushed: RECORDS - 3, end: 0 };
-            let _ = follow_another(disk, to, &mut followed);
-            followed
+            let mut progress = Followed { cut: RECORDS, is_sure: false, flushed: RECORDS - 3, end: 0 };
+            let _ = follow_another(disk, to, &mut progress);
+            progress
         };
-        crash_everywhere(mk_disk, scenario, |crash, followed| {
+        crash_everywhere(mk_disk, scenario, |crash, progress| {
             let log = open(&crash.disk, opening(crash));
-            let context = || format!("to {to} step {} {:?} {followed:?}", crash.step, crash.survival);
+            let context = || format!("to {to} step {} {:?} {progress:?}", crash.step, crash.survival);
             let records = records_of(&batches_of(&log));
-            let there: Vec<i64> = records.iter().map(|record| record.offset.0).collect();
-            assert_eq!(there, (0..log.end_offset().0).collect::<Vec<_>>(), "{}", context());
+            let present: Vec<i64> = records.iter().map(|record| record.offset.0).collect();
+            assert_eq!(present, (0..log.end_offset().0).collect::<Vec<_>>(), "{}", context());
             let is_old = |record: &milena_protocol::records::Record| record.key.is_some();
             let old = records.iter().take_while(|record| is_old(record)).count() as i64;
-            assert!(old >= followed.cut.min(followed.flushed), "{}: {old}", context());
-            assert!(!followed.is_sure || old <= followed.cut, "{}: {old}", context());
+            assert!(old >= progress.cut.min(progress.flushed), "{}: {old}", context());
+            assert!(!progress.is_sure || old <= progress.cut, "{}: {old}", context());
             let others = &records[usize::try_from(old).unwrap()..];
             assert!(!others.iter().any(is_old), "{}", context());
-            assert!(others.is_empty() || old == followed.cut, "{}", context());
+            assert!(others.is_empty() || old == progress.cut, "{}", context());
             if crash.is_of_process() {
-                assert!(log.end_offset().0 >= followed.end, "{}", context());
+                assert!(log.end_offset().0 >= progress.end, "{}", context());
             }
             let first_other = (!others.is_empty()).then_some(old);
             let began =

@@ -1,4 +1,4 @@
-//! How recovery tells the partial write of a killed process from damage that has destroyed batches.
+//! Tests how recovery distinguishes the partial write of a killed process from damage that destroyed batches.
 
 use std::path::Path;
 use std::sync::Arc;

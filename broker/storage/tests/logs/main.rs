@@ -1,6 +1,6 @@
-//! Whole lives of logs on a disk in memory: what compaction keeps, and what a crash at any moment leaves.
+//! End-to-end tests of logs on an in-memory disk: what compaction retains, and what remains after a crash at any point.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a test should panic if it cannot continue")]
 
 mod aborts;
 mod cleanings;

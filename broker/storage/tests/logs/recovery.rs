@@ -58,9 +58,9 @@ fn oldest_side_files_go_beyond_the_limit() {
     }
     overwrite(&disk, &segment_file(0, "log"), BATCH_BYTES + 90, b"?");
     let log = open(&disk, Opening { now: Timestamp(2_000), ..Opening::default() });
-    let kept = files(&disk, ".truncated");
-    assert!(kept.contains(&log.repair().unwrap().side_files[0]));
-    assert!(kept.len() == 1_000 && !kept.contains(&Path::new(FOLDER).join("1-0-0.truncated")));
+    let remaining = files(&disk, ".truncated");
+    assert!(remaining.contains(&log.repair().unwrap().side_files[0]));
+    assert!(remaining.len() == 1_000 && !remaining.contains(&Path::new(FOLDER).join("1-0-0.truncated")));
 }
 
 #[test]
@@ -180,9 +180,9 @@ fn recovery_writes_the_indexes_of_each_finished_segment() {
 #[test]
 fn clean_shutdown_vouches_only_for_a_log_of_its_size() {
     let disk = mk_disk(10);
-    let opening = stop(&open(&disk, Opening::default()));
+    let options = stop(&open(&disk, Opening::default()));
     disk.remove_file(&segment_file(6, "log")).unwrap();
-    assert_eq!(open(&disk, opening).end_offset(), Offset(6));
+    assert_eq!(open(&disk, options).end_offset(), Offset(6));
     assert_eq!(files(&disk, "index").len(), 2, "indexes without their segment are removed");
 }
 
@@ -196,7 +196,7 @@ fn largest_timestamp_of_a_truncated_segment_survives_its_roll() {
     log.checkpoint().unwrap();
     log.truncate_to(Offset(4)).unwrap();
     log.begin_segment(Timestamp(0)).unwrap();
-    let opening = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
-    let largest = open(&disk.crash(Survival::None), opening).times_of(Offset(0)).unwrap().unwrap().largest;
+    let options = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
+    let largest = open(&disk.crash(Survival::None), options).times_of(Offset(0)).unwrap().unwrap().largest;
     assert_eq!(largest, Timestamp(500));
 }

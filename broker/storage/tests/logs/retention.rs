@@ -8,7 +8,7 @@ use crate::support::{append, files, mk_config, mk_plain, open, segment_file};
 const NOW: Timestamp = Timestamp(1_000);
 const SEGMENT_BYTES: u64 = 600;
 
-/// A full segment of six records for each timestamp.
+/// Builds a log with one full segment of six records for each timestamp.
 fn mk_log(disk: &MemDisk, timestamps: &[i64]) -> Log {
     let log = open(disk, Opening::default());
     for timestamp in timestamps.iter().flat_map(|timestamp| [*timestamp; 6]) {

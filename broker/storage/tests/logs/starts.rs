@@ -1,4 +1,4 @@
-//! How much of a log a start reads and writes, by what it knows and by the files that it finds.
+//! Tests how much of a log is read and written at startup, depending on the open options and the files on disk.
 
 use std::sync::Arc;
 
@@ -14,19 +14,19 @@ const IO_ERROR: i32 = 5;
 
 type Damage = fn(&MemDisk);
 
-/// Segments at 0, 6 and 12, after a clean shutdown at offset 16. The third and fifth batch of each are indexed.
+/// Builds segments at 0, 6 and 12, with a clean shutdown at offset 16. The third and fifth batch of each are indexed.
 fn mk_stopped() -> (MemDisk, Opening) {
     let disk = mk_disk(16);
-    let opening = stop(&open(&disk, Opening::default()));
-    (disk, opening)
+    let options = stop(&open(&disk, Opening::default()));
+    (disk, options)
 }
 
 fn after_crash(recovery_point: i64) -> Opening {
     Opening { recovery_point: Some(Offset(recovery_point)), ..Opening::default() }
 }
 
-fn try_open(disk: &MemDisk, opening: Opening) -> Result<Log, StorageError> {
-    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), opening)
+fn try_open(disk: &MemDisk, options: Opening) -> Result<Log, StorageError> {
+    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), options)
 }
 
 fn remove(disk: &MemDisk, base_offset: i64, extension: &str) {
@@ -56,36 +56,36 @@ fn start_after_a_clean_shutdown_reads_only_what_it_cannot_confirm() {
         ("last batch", |disk| resize(disk, 12, "log", 300), (15, 0, true)),
     ];
     for (lost, damage, expected) in cases {
-        let (disk, opening) = mk_stopped();
+        let (disk, options) = mk_stopped();
         damage(&disk);
-        let log = open(&disk, opening);
+        let log = open(&disk, options);
         assert_eq!((log.end_offset().0, log.scanned_bytes(), log.was_written()), expected, "{lost}");
     }
 }
 
 #[test]
 fn end_that_the_last_segment_cannot_have_is_not_trusted() {
-    let (disk, opening) = mk_stopped();
+    let (disk, options) = mk_stopped();
     for end in [12, 1 << 40] {
         let disk = disk.crash(Survival::All);
         overwrite(&disk, &segment_file(end, "snapshot"), 0, b"");
-        let log = open(&disk, Opening { recovery_point: Some(Offset(end)), ..opening });
+        let log = open(&disk, Opening { recovery_point: Some(Offset(end)), ..options });
         assert_eq!(log.end_offset(), Offset(16));
     }
     let emptied = disk.crash(Survival::All);
     resize(&emptied, 12, "log", 0);
-    assert_eq!(open(&emptied, Opening { size_bytes: Some(1_200), ..opening }).end_offset(), Offset(12));
+    assert_eq!(open(&emptied, Opening { size_bytes: Some(1_200), ..options }).end_offset(), Offset(12));
     overwrite(&disk, &segment_file(12, "log"), 300, &(1_i64 << 40).to_be_bytes());
-    assert_eq!(open(&disk, Opening { size_bytes: None, ..opening }).end_offset(), Offset(15));
+    assert_eq!(open(&disk, Opening { size_bytes: None, ..options }).end_offset(), Offset(15));
 }
 
 #[test]
 fn empty_segments_need_no_indexes() {
-    let (disk, opening) = mk_stopped();
+    let (disk, options) = mk_stopped();
     [16, 20].into_iter().for_each(|base_offset| overwrite(&disk, &segment_file(base_offset, "log"), 0, b""));
     let disk = disk.crash(Survival::All);
     disk.refuse(Call::Sync, Some(IO_ERROR));
-    assert_eq!(open(&disk, opening).end_offset(), Offset(20), "nothing is rebuilt, so nothing is synced");
+    assert_eq!(open(&disk, options).end_offset(), Offset(20), "nothing is rebuilt, so nothing is synced");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn start_after_a_crash_reads_from_the_last_indexed_batch_below_the_recovery_poin
 #[test]
 fn time_index_entry_at_the_recovery_point_is_not_trusted() {
     let (disk, _) = mk_stopped();
-    // The last entry is that of offset 15.
+    // The last entry points to offset 15.
     overwrite(&disk, &segment_file(12, "timeindex"), 12, &9_000_i64.to_be_bytes());
     assert_eq!(open(&disk, after_crash(15)).times_of(Offset(12)).unwrap().unwrap().largest, Timestamp(15));
 }
@@ -159,7 +159,7 @@ fn gap_is_damage_unless_it_is_durable_or_allowed() {
     let strict = Opening { one_unsynced_batch: true, ..after_crash(16) };
     let cleaned_to = |offset| Opening { cleaned_to: Some(Offset(offset)), ..after_crash(0) };
     let with_gaps = Opening { may_have_gaps: true, ..after_crash(0) };
-    for (opening, end) in [
+    for (options, end) in [
         (after_crash(0), Some(5)),
         (after_crash(16), Some(16)),
         (with_gaps, Some(16)),
@@ -170,7 +170,7 @@ fn gap_is_damage_unless_it_is_durable_or_allowed() {
         let (disk, _) = mk_stopped();
         resize(&disk, 0, "log", 500);
         resize(&disk, 0, "timeindex", 0);
-        assert_eq!(try_open(&disk, opening).ok().map(|log| log.end_offset().0), end, "{opening:?}");
+        assert_eq!(try_open(&disk, options).ok().map(|log| log.end_offset().0), end, "{options:?}");
     }
     let disk = mk_disk(16);
     disk.rename(&segment_file(6, "log"), &segment_file(5, "log")).unwrap();
@@ -179,18 +179,18 @@ fn gap_is_damage_unless_it_is_durable_or_allowed() {
 
 #[test]
 fn batch_after_a_gap_is_kept_unless_the_next_one_contradicts_it() {
-    let placed = |bases: [i64; 3], opening| {
+    let end_after_recovery = |bases: [i64; 3], options| {
         let disk = mk_disk(0);
         let batches = bases.map(|base| mk_plain(1).stamped(Offset(base), LeaderEpoch(0)).bytes().to_vec());
         overwrite(&disk, &segment_file(0, "log"), 0, &batches.concat());
-        try_open(&disk, opening).unwrap().end_offset().0
+        try_open(&disk, options).unwrap().end_offset().0
     };
     let strict = Opening { one_unsynced_batch: true, unsynced_from: Some(Offset(0)), ..Opening::default() };
-    assert_eq!(placed([0, 5, 6], Opening::default()), 7);
-    assert_eq!(placed([0, 5, 6], strict), 1);
-    assert_eq!(placed([0, 5, 2], Opening::default()), 1, "5 is the damage");
-    assert_eq!(placed([0, 5, 1], Opening::default()), 6, "1 is the damage");
-    assert_eq!(placed([0, 5, 0], Opening::default()), 6, "0 is the damage");
+    assert_eq!(end_after_recovery([0, 5, 6], Opening::default()), 7);
+    assert_eq!(end_after_recovery([0, 5, 6], strict), 1);
+    assert_eq!(end_after_recovery([0, 5, 2], Opening::default()), 1, "5 is the damage");
+    assert_eq!(end_after_recovery([0, 5, 1], Opening::default()), 6, "1 is the damage");
+    assert_eq!(end_after_recovery([0, 5, 0], Opening::default()), 6, "0 is the damage");
 }
 
 #[test]
@@ -200,8 +200,8 @@ fn damage_before_whole_batches_is_a_partial_write_only_where_the_owner_left_them
         overwrite(&disk, &segment_file(0, "log"), 190, b"?");
         overwrite(&disk, &segment_file(4, "log"), 0, b"");
         let unsynced_from = Some(Offset(unsynced_from));
-        let opening = Opening { one_unsynced_batch: true, unsynced_from, ..Opening::default() };
-        assert_eq!(try_open(&disk, opening).is_ok(), opens, "{unsynced_from:?}");
+        let options = Opening { one_unsynced_batch: true, unsynced_from, ..Opening::default() };
+        assert_eq!(try_open(&disk, options).is_ok(), opens, "{unsynced_from:?}");
     }
 }
 
@@ -210,10 +210,10 @@ fn epochs_are_read_from_the_batches_only_if_their_file_lacks_the_log_start() {
     let disk = MemDisk::new();
     let log = open(&disk, Opening::default());
     (0..16).for_each(|offset| assert!(append(&log, &mk_plain(1), offset / 8).is_ok()));
-    let (opening, path) = (stop(&log), files(&disk, "leader-epoch-checkpoint").remove(0));
+    let (options, path) = (stop(&log), files(&disk, "leader-epoch-checkpoint").remove(0));
     let stored = disk.read(&path).unwrap();
     disk.replace(&path, b"0\n1\n1 8\n", true).unwrap();
-    let reopened = open(&disk, opening);
+    let reopened = open(&disk, options);
     assert_eq!(reopened.epochs(), log.epochs());
     reopened.close().unwrap();
     assert_eq!(disk.read(&path).unwrap(), stored, "the file is written again");
@@ -221,7 +221,7 @@ fn epochs_are_read_from_the_batches_only_if_their_file_lacks_the_log_start() {
     disk.replace(&path, b"0\n1\n7 20\n", true).unwrap();
     let disk = disk.crash(Survival::All);
     assert_eq!(
-        **open(&disk, Opening { start_offset: Some(Offset(16)), ..opening }).epochs(),
+        **open(&disk, Opening { start_offset: Some(Offset(16)), ..options }).epochs(),
         [] as [EpochStart; 0]
     );
     assert!(disk.bytes_read() < 100, "a log without records has no epochs to find");
@@ -229,8 +229,8 @@ fn epochs_are_read_from_the_batches_only_if_their_file_lacks_the_log_start() {
 
 #[test]
 fn first_checkpoint_syncs_what_the_start_did_not_find_durable() {
-    let syncs = |disk: &MemDisk, opening| {
-        let log = open(disk, opening);
+    let syncs = |disk: &MemDisk, options| {
+        let log = open(disk, options);
         disk.refuse(Call::Sync, Some(IO_ERROR));
         log.flush().is_err()
     };
@@ -239,9 +239,9 @@ fn first_checkpoint_syncs_what_the_start_did_not_find_durable() {
     assert!(syncs(&disk.crash(Survival::All), after_crash(16)), "names may be unsynced");
     assert!(syncs(&MemDisk::new(), Opening { clean: true, ..Opening::default() }), "the log is new");
 
-    let writes_epochs = |opening| {
+    let writes_epochs = |options| {
         let disk = disk.crash(Survival::All);
-        let (log, path) = (open(&disk, opening), files(&disk, "leader-epoch-checkpoint").remove(0));
+        let (log, path) = (open(&disk, options), files(&disk, "leader-epoch-checkpoint").remove(0));
         let before = disk.file_id(&path);
         log.checkpoint().unwrap();
         disk.file_id(&path) != before
@@ -256,8 +256,8 @@ fn first_append_syncs_the_topic_id_only_of_a_log_without_records() {
         milena_storage::dir::write_topic_id(&disk, FOLDER.as_ref(), Default::default()).unwrap();
         let (log, batch) = (open(&disk, Opening::default()), mk_plain(1));
         disk.refuse(Call::Sync, Some(IO_ERROR));
-        let placed = Placed { batch: &batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(0) };
-        assert_eq!(log.append(&[placed], Timestamp(0)).is_err(), is_synced);
+        let assigned = Placed { batch: &batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(0) };
+        assert_eq!(log.append(&[assigned], Timestamp(0)).is_err(), is_synced);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Logs on a disk in memory, as the tests of this folder need them.
+//! Helpers for testing logs on an in-memory disk.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -17,13 +17,13 @@ pub(crate) fn mk_config() -> LogConfig {
     LogConfig { segment_bytes: 600, index_interval_bytes: 100, ..LogConfig::default() }
 }
 
-pub(crate) fn open(disk: &MemDisk, opening: Opening) -> Log {
-    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), opening).unwrap()
+pub(crate) fn open(disk: &MemDisk, options: Opening) -> Log {
+    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), options).unwrap()
 }
 
 pub(crate) fn append(log: &Log, batch: &RecordBatch, epoch: i32) -> Result<Appended, StorageError> {
-    let placed = Placed { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch) };
-    log.append(&[placed], Timestamp(0))
+    let assigned = Placed { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch) };
+    log.append(&[assigned], Timestamp(0))
 }
 
 /// One record of 100 bytes.
@@ -59,7 +59,7 @@ pub(crate) fn overwrite(disk: &MemDisk, path: &Path, position: u64, bytes: &[u8]
     disk.open(path, Open::Create).unwrap().write_all_at(&[bytes], position).unwrap();
 }
 
-/// Shuts the log down as a partition does, and returns what the next start knows.
+/// Shuts the log down as a partition does, and returns the options for the next open.
 pub(crate) fn stop(log: &Log) -> Opening {
     log.write_snapshot(&Vec::new()).unwrap();
     log.close().unwrap();
@@ -77,7 +77,7 @@ pub(crate) fn mk_rules(now: i64) -> CleanRules {
     }
 }
 
-/// Cleans as the broker does; yields up to where the log is clean.
+/// Compacts the log as the broker does. Returns the offset up to which the log is clean.
 pub(crate) fn clean(log: &Log, dirty: Range<Offset>, rules: CleanRules) -> Result<Offset, StorageError> {
     let mut cleaning = log.cleaning(dirty, rules, &mut |_| true)?;
     while let Some(group) = cleaning.next_group() {

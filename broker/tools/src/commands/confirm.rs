@@ -1,22 +1,22 @@
-//! Asks before something is lost.
+//! Asks for confirmation before a destructive action.
 
 use std::io::{self, BufRead as _, IsTerminal as _};
 
 use crate::failure::Failure;
 
-/// What every command has that deletes or resets.
+/// The flags of every command that deletes or resets something.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Consent {
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Say what would be done, and do nothing
+    /// Print what would be done, without doing it
     #[arg(long)]
     pub(super) dry_run: bool,
 }
 
 impl Consent {
-    /// Whether to go on. Without a terminal nobody can be asked: `--yes` has to be there.
+    /// Returns whether to proceed. If standard input is not a terminal, `--yes` is required.
     pub(super) fn given(self, question: &str) -> Result<bool, Failure> {
         if self.dry_run {
             eprintln!("would {question}");
@@ -29,9 +29,9 @@ impl Consent {
             return Err(Failure::Usage(format!("add --yes to {question}")));
         }
         eprint!("{question}? [y/N] ");
-        let mut answer = String::new();
-        io::stdin().lock().read_line(&mut answer)?;
-        if !answer.trim().eq_ignore_ascii_case("y") {
+        let mut input = String::new();
+        io::stdin().lock().read_line(&mut input)?;
+        if !input.trim().eq_ignore_ascii_case("y") {
             return Err(Failure::Failed("nothing was changed".to_owned()));
         }
         Ok(true)

@@ -1,4 +1,4 @@
-//! `milena consume`: records, as text or as lines of JSON that `milena produce` reads back.
+//! `milena consume`: prints records as text, or as JSON lines that `milena produce` can read.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -20,39 +20,39 @@ use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
 
-/// How long one look for records takes.
+/// The timeout of one poll.
 const WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
     topic: String,
-    /// Only this partition
+    /// Read only this partition
     #[arg(long)]
     partition: Option<i32>,
-    /// Where to begin: start, end, an offset, -N for the last N of each partition, or @TIME
+    /// Where to start: start, end, an offset, -N for the last N records of each partition, or @TIME
     #[arg(long, default_value = "end", allow_hyphen_values = true)]
     offset: Place,
-    /// Stop at the records that are there now
+    /// Exit after the records that exist now
     #[arg(long)]
     exit_at_end: bool,
-    /// Stop after so many records
+    /// Exit after this many records
     #[arg(short = 'n', long)]
     max: Option<usize>,
-    /// Only records whose key or value matches
+    /// Print only records whose key or value matches
     #[arg(long, value_name = "REGEX")]
     grep: Option<Regex>,
-    /// What is printed of each record: %t topic, %p partition, %o offset, %T time, %k key, %v value
+    /// Format of each record: %t topic, %p partition, %o offset, %T time, %k key, %v value
     #[arg(long, default_value = "%v")]
     format: String,
 }
 
-/// A place in every partition.
+/// An offset given on the command line, which is resolved for each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     Start,
     End,
     Offset(i64),
-    /// So many before the end.
+    /// This many records before the end.
     Last(i64),
     At(Timestamp),
 }
@@ -61,23 +61,23 @@ impl FromStr for Place {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text} is none of start, end, an offset, -N and @TIME");
+        let invalid = || format!("invalid value {text}: expected start, end, an offset, -N or @TIME");
         match text {
             "start" => Ok(Self::Start),
             "end" => Ok(Self::End),
             _ => match text.strip_prefix('@') {
-                Some(time) => moment(time).map(Self::At).ok_or_else(wrong),
+                Some(time) => moment(time).map(Self::At).ok_or_else(invalid),
                 None => match text.parse::<i64>() {
                     Ok(offset) if offset < 0 => Ok(Self::Last(offset.saturating_neg())),
                     Ok(offset) => Ok(Self::Offset(offset)),
-                    Err(_) => Err(wrong()),
+                    Err(_) => Err(invalid()),
                 },
             },
         }
     }
 }
 
-/// `2026-01-31T12:00:00Z`, milliseconds since 1970, `now`, or `-1h` for an hour ago.
+/// Parses a time: `2026-01-31T12:00:00Z`, milliseconds since the Unix epoch, `now`, or `-1h` for an hour ago.
 fn moment(text: &str) -> Option<Timestamp> {
     let time = match text.strip_prefix('-') {
         _ if text == "now" => Time::now(),
@@ -122,7 +122,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Where each partition begins, and where it ends now.
+/// Returns the start position and the current end offset of each partition.
 async fn positions(
     cluster: &Cluster,
     arguments: &Arguments,
@@ -131,21 +131,21 @@ async fn positions(
     let described = cluster.ask(async || cluster.admin.describe_topics(&topics).await).await?;
     let described = described.into_values().next().and_then(Result::ok);
     let described =
-        described.ok_or_else(|| Failure::Failed(format!("there is no topic {}", arguments.topic)))?;
-    let is_wanted = |index: &PartitionIndex| arguments.partition.is_none_or(|wanted| index.0 == wanted);
+        described.ok_or_else(|| Failure::Failed(format!("topic {} does not exist", arguments.topic)))?;
+    let is_selected = |index: &PartitionIndex| arguments.partition.is_none_or(|requested| index.0 == requested);
     let indexes: Vec<_> =
-        described.partitions.iter().map(|partition| partition.index).filter(is_wanted).collect();
+        described.partitions.iter().map(|partition| partition.index).filter(is_selected).collect();
     let offsets = async |spec: OffsetSpec| -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-        let wanted: BTreeMap<_, _> =
+        let requested: BTreeMap<_, _> =
             indexes.iter().map(|index| ((arguments.topic.clone(), *index), spec)).collect();
-        let found = cluster.ask(async || cluster.admin.list_offsets(&wanted, false).await).await?;
+        let found = cluster.ask(async || cluster.admin.list_offsets(&requested, false).await).await?;
         Ok(found
             .into_iter()
             .filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0)))
             .collect())
     };
     let ends = offsets(OffsetSpec::Latest).await?;
-    let of_time = match arguments.offset {
+    let time_offsets = match arguments.offset {
         Place::At(time) => offsets(OffsetSpec::At(time)).await?,
         _ => BTreeMap::new(),
     };
@@ -156,7 +156,7 @@ async fn positions(
             Place::Offset(offset) => Position::At(Offset(offset)),
             Place::Last(count) => Position::At(Offset(end.saturating_sub(count).max(0))),
             Place::At(_) => {
-                Position::At(Offset(of_time.get(partition).copied().filter(|at| *at >= 0).unwrap_or(*end)))
+                Position::At(Offset(time_offsets.get(partition).copied().filter(|at| *at >= 0).unwrap_or(*end)))
             }
         };
         (partition.clone(), position)
@@ -196,7 +196,7 @@ fn print(record: &ConsumerRecord, format: &str, out: &mut Out) -> Result<(), Fai
     Ok(writeln!(out)?)
 }
 
-/// The record as `milena produce --json` takes it. What is no text stands in `key_base64` and `value_base64`.
+/// Returns the record in the format of `milena produce --json`. Data that is not UTF-8 goes into `key_base64` or `value_base64`.
 fn object(record: &ConsumerRecord) -> Value {
     let mut object = Map::new();
     object.insert("topic".to_owned(), record.topic.to_string().into());
@@ -239,8 +239,8 @@ mod tests {
             ("@5", Place::At(Timestamp(5))),
             ("@1970-01-01T00:00:01Z", Place::At(Timestamp(1000))),
         ];
-        for (text, place) in table {
-            assert_eq!(text.parse(), Ok(place), "{text}");
+        for (text, expected) in table {
+            assert_eq!(text.parse(), Ok(expected), "{text}");
         }
         assert!(matches!("@-1h".parse(), Ok(Place::At(_))));
         for text in ["", "x", "@", "@x", "1.5"] {

@@ -17,12 +17,12 @@ use crate::failure::Failure;
 pub(super) enum Command {
     /// List groups
     List,
-    /// Show how far a group has read, and its members
+    /// Show the offsets, lag and members of a group
     Describe { group: String },
-    /// Make a group without members read on elsewhere
+    /// Reset the offsets of a group that has no members
     Reset {
         group: String,
-        /// Only this topic
+        /// Reset only this topic
         #[arg(long)]
         topic: Option<String>,
         /// start, end, an offset, or @TIME: 2026-01-31T12:00:00Z, or -1h for an hour ago
@@ -31,7 +31,7 @@ pub(super) enum Command {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Forget a group and its offsets
+    /// Delete a group and its offsets
     Delete {
         group: String,
         #[command(flatten)]
@@ -55,9 +55,9 @@ pub(super) async fn run(
         }
         Command::Describe { group } => describe(cluster, &group, format, out).await,
         Command::Reset { group, topic, to, consent } => {
-            let wanted = reset(cluster, &group, topic, to).await?;
+            let requested = reset(cluster, &group, topic, to).await?;
             let mut table = Table::new(["topic", "partition", "offset"]);
-            for ((topic, index), offset) in &wanted {
+            for ((topic, index), offset) in &requested {
                 table.row([topic.clone().into(), index.0.into(), (*offset).into()]);
             }
             table.print(format, out)?;
@@ -66,7 +66,7 @@ pub(super) async fn run(
                 return Ok(());
             }
             let results =
-                cluster.ask(async || cluster.admin.alter_any_group_offsets(&group, &wanted).await).await?;
+                cluster.ask(async || cluster.admin.alter_any_group_offsets(&group, &requested).await).await?;
             results.into_values().try_for_each(|result| result.map_err(Failure::from))
         }
         Command::Delete { group, consent } => {
@@ -83,15 +83,15 @@ async fn offsets(
     partitions: impl Iterator<Item = TopicPartition>,
     spec: OffsetSpec,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-    let wanted: BTreeMap<_, _> = partitions.map(|partition| (partition, spec)).collect();
-    let found = cluster.ask(async || cluster.admin.list_offsets(&wanted, false).await).await?;
+    let requested: BTreeMap<_, _> = partitions.map(|partition| (partition, spec)).collect();
+    let found = cluster.ask(async || cluster.admin.list_offsets(&requested, false).await).await?;
     Ok(found.into_iter().filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0))).collect())
 }
 
 async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out) -> Result<(), Failure> {
     let description = cluster.ask(async || cluster.admin.describe_any_group(group).await).await?;
     if description.state == "Dead" {
-        return Err(Failure::Failed(format!("there is no group {group}")));
+        return Err(Failure::Failed(format!("group {group} does not exist")));
     }
     let committed = cluster.ask(async || cluster.admin.any_group_offsets(group).await).await?;
     let mut read: BTreeMap<&TopicPartition, Vec<&str>> = BTreeMap::new();
@@ -119,7 +119,7 @@ async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out)
     table.print(format, out)
 }
 
-/// Where the group would read on.
+/// Returns the offsets that a reset would set.
 async fn reset(
     cluster: &Cluster,
     group: &str,
@@ -131,7 +131,7 @@ async fn reset(
             let topics = [topic.clone()];
             let described = cluster.ask(async || cluster.admin.describe_topics(&topics).await).await?;
             let described = described.into_values().next().and_then(Result::ok);
-            let described = described.ok_or_else(|| Failure::Failed(format!("there is no topic {topic}")))?;
+            let described = described.ok_or_else(|| Failure::Failed(format!("topic {topic} does not exist")))?;
             described.partitions.iter().map(|partition| (topic.clone(), partition.index)).collect()
         }
         None => {
@@ -140,7 +140,7 @@ async fn reset(
     };
     let starts = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Earliest).await?;
     let ends = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Latest).await?;
-    let of_time = match to {
+    let time_offsets = match to {
         Place::At(time) => offsets(cluster, partitions.iter().cloned(), OffsetSpec::At(time)).await?,
         _ => BTreeMap::new(),
     };
@@ -151,8 +151,8 @@ async fn reset(
             Place::End => end,
             Place::Offset(offset) => offset.clamp(start, end),
             Place::Last(count) => end.saturating_sub(count).max(start),
-            // Nothing is as new.
-            Place::At(_) => of_time.get(&partition).copied().filter(|offset| *offset >= 0).unwrap_or(end),
+            // If no record is that recent, use the end offset.
+            Place::At(_) => time_offsets.get(&partition).copied().filter(|offset| *offset >= 0).unwrap_or(end),
         };
         Some((partition, offset))
     };

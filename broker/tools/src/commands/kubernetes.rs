@@ -1,5 +1,5 @@
-//! `kubectl milena`, as this program is called under the name `kubectl-milena`: commands run in a pod of a broker, because the
-//! addresses that brokers advertise may lead nowhere from outside.
+//! The kubectl plugin `kubectl milena`, which is this program under the name `kubectl-milena`. Commands run inside a broker pod,
+//! because the advertised addresses may be unreachable from outside Kubernetes.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -11,17 +11,17 @@ use crate::failure::Failure;
 
 mod console;
 
-/// The name under which kubectl finds a program for `kubectl milena`.
+/// The executable name that kubectl looks up for `kubectl milena`.
 pub(super) const NAME: &str = "kubectl-milena";
 
-/// Looks after clusters of Milena.
+/// Manage Milena clusters in Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl milena", bin_name = "kubectl milena", version = env!("MILENA_VERSION"))]
 struct Arguments {
-    /// Namespace of the cluster [default: that of kubectl]
+    /// Namespace of the cluster [default: kubectl's current namespace]
     #[arg(short, long)]
     namespace: Option<String>,
-    /// Name of the KafkaCluster [default: the only one there is]
+    /// Name of the KafkaCluster [default: the only one in the namespace]
     #[arg(short, long)]
     cluster: Option<String>,
     #[command(subcommand)]
@@ -30,25 +30,25 @@ struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Clusters, topics and pods
+    /// List clusters, topics and pods
     Status,
-    /// Partitions, their leaders and offsets
+    /// Show partitions with their leaders and offsets
     Topics {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// How far a group has read
+    /// Show the offsets and lag of a group
     Lag { group: String },
-    /// Open the web page of the cluster in a browser
+    /// Open the cluster's web console in a browser
     Console {
-        /// Port on this machine [default: a free one]
+        /// Local port [default: a free port]
         #[arg(long)]
         port: Option<u16>,
         /// Only print the address
         #[arg(long)]
         no_browser: bool,
     },
-    /// Any command of milena, or of Kafka: kubectl milena run -- kafka-topics --list
+    /// Run any milena command or Kafka tool: kubectl milena run -- kafka-topics --list
     Run {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         arguments: Vec<String>,
@@ -94,11 +94,11 @@ fn kubectl(arguments: &Arguments) -> Command {
 struct Pod {
     name: String,
     cluster: String,
-    /// Where tools in the pod reach the brokers.
+    /// The bootstrap address that tools use inside the pod.
     brokers: String,
 }
 
-/// A pod of a broker that is ready.
+/// Finds a ready broker pod.
 fn pod(arguments: &Arguments) -> Result<Pod, Failure> {
     let label = "kafka.milena.dev/cluster";
     let cluster = arguments.cluster.as_ref().map_or(label.to_owned(), |cluster| format!("{label}={cluster}"));
@@ -119,10 +119,10 @@ fn pod(arguments: &Arguments) -> Result<Pod, Failure> {
         rows.iter().filter_map(|row| row.get(1).copied()).collect();
     if clusters.len() > 1 {
         let names: Vec<&str> = clusters.into_iter().collect();
-        return Err(Failure::Usage(format!("there are several clusters: --cluster {}", names.join(", "))));
+        return Err(Failure::Usage(format!("several clusters exist; choose one with --cluster: {}", names.join(", "))));
     }
     let ready = rows.iter().find(|row| row.get(2) == Some(&"True"));
-    let ready = ready.ok_or_else(|| Failure::Failed("no pod of a broker is ready".to_owned()))?;
+    let ready = ready.ok_or_else(|| Failure::Failed("no broker pod is ready".to_owned()))?;
     let brokers = ready.get(3).filter(|brokers| **brokers != "<none>").unwrap_or(&"localhost:9092");
     Ok(Pod { name: ready[0].to_owned(), cluster: ready[1].to_owned(), brokers: (*brokers).to_owned() })
 }

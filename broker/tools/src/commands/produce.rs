@@ -1,4 +1,4 @@
-//! `milena produce`: a record from each line of standard input.
+//! `milena produce`: sends one record for each line of standard input.
 
 use std::io::{self, BufRead as _};
 
@@ -18,10 +18,10 @@ pub(super) struct Arguments {
     /// The key of every record
     #[arg(short, long, conflicts_with = "separator")]
     key: Option<String>,
-    /// What stands between key and value of a line
+    /// The separator between the key and the value in each line
     #[arg(short, long, value_name = "TEXT")]
     separator: Option<String>,
-    /// Every line is an object, as `milena consume -o json` prints it
+    /// Read each line as a JSON object, as printed by `milena consume -o json`
     #[arg(long, conflicts_with_all = ["key", "separator"])]
     json: bool,
     /// Write to this partition
@@ -66,7 +66,7 @@ fn record(arguments: &Arguments, line: Vec<u8>) -> Result<ProducerRecord, String
     record.value = Some(line.clone().into());
     if let Some(separator) = &arguments.separator {
         let found = line.windows(separator.len().max(1)).position(|part| part == separator.as_bytes());
-        let at = found.ok_or_else(|| format!("has no {separator}"))?;
+        let at = found.ok_or_else(|| format!("missing separator {separator}"))?;
         record.key = Some(Bytes::copy_from_slice(&line[..at]));
         record.value = Some(Bytes::copy_from_slice(&line[at + separator.len()..]));
     }
@@ -76,7 +76,7 @@ fn record(arguments: &Arguments, line: Vec<u8>) -> Result<ProducerRecord, String
 fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, String> {
     let object: Value = serde_json::from_slice(line).map_err(|error| error.to_string())?;
     if !object.is_object() {
-        return Err("is no object of JSON".to_owned());
+        return Err("not a JSON object".to_owned());
     }
     let part = |name: &str| -> Result<Option<Bytes>, String> {
         let encoded = object.get(format!("{name}_base64")).and_then(Value::as_str);
@@ -89,14 +89,14 @@ fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, Str
         Ok(match object.get(name) {
             None | Some(Value::Null) => None,
             Some(Value::String(text)) => Some(text.clone().into()),
-            // An object within the line is meant as its text.
+            // Any other JSON value is sent as its JSON text.
             Some(value) => Some(value.to_string().into()),
         })
     };
     (record.key, record.value) = (part("key")?, part("value")?);
     record.timestamp = object.get("timestamp").and_then(Value::as_i64).map(Timestamp);
     for header in object.get("headers").and_then(Value::as_array).into_iter().flatten() {
-        let name = header.get(0).and_then(Value::as_str).ok_or("headers are pairs of name and value")?;
+        let name = header.get(0).and_then(Value::as_str).ok_or("each header must be a pair of name and value")?;
         let value = header.get(1).and_then(Value::as_str).map(|value| value.to_owned().into());
         record.headers.push((name.to_owned(), value));
     }

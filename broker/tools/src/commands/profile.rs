@@ -1,4 +1,4 @@
-//! Names for clusters, in `~/.config/milena/profiles.toml`:
+//! Profiles, which give names to clusters. They are stored in `~/.config/milena/profiles.toml`:
 //!
 //! ```toml
 //! default = "work"
@@ -22,13 +22,13 @@ const LOCAL: &str = "localhost:9092";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List the names
+    /// List the profiles
     List,
-    /// Name a cluster, and use it where no other is named
+    /// Create or update a profile, and make it the default
     Set { name: String, brokers: String },
-    /// Use a cluster where no other is named
+    /// Make a profile the default
     Use { name: String },
-    /// Forget a name
+    /// Delete a profile
     Delete { name: String },
 }
 
@@ -55,26 +55,26 @@ impl Profiles {
         let text = toml::to_string(self).map_err(|error| Failure::Failed(error.to_string()))?;
         let failed = |error| Failure::Failed(format!("{}: {error}", path.display()));
         fs::create_dir_all(path.parent().unwrap_or(&path)).map_err(failed)?;
-        // A full disk leaves the old file whole.
+        // Write to a temporary file and rename it, so that a full disk leaves the old file intact.
         let new = path.with_extension("new");
         fs::write(&new, text).and_then(|()| fs::rename(&new, &path)).map_err(failed)
     }
 
     fn find(&self, name: &str) -> Result<&str, Failure> {
         let missing =
-            || Failure::Failed(format!("there is no profile {name}: milena profile set {name} HOST:PORT"));
+            || Failure::Failed(format!("profile {name} does not exist; create it with: milena profile set {name} HOST:PORT"));
         self.clusters.get(name).map(String::as_str).ok_or_else(missing)
     }
 }
 
 fn path() -> Result<PathBuf, Failure> {
-    let of = |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let folder = of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config")));
-    let folder = folder.ok_or_else(|| Failure::Failed("profiles need the variable HOME".to_owned()))?;
-    Ok(folder.join("milena/profiles.toml"))
+    let env_path = |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let dir = env_path("XDG_CONFIG_HOME").or_else(|| Some(env_path("HOME")?.join(".config")));
+    let dir = dir.ok_or_else(|| Failure::Failed("cannot locate the profiles file: HOME is not set".to_owned()))?;
+    Ok(dir.join("milena/profiles.toml"))
 }
 
-/// The brokers of a profile, or of the one in use, or of this machine.
+/// Returns the brokers of the named profile, else those of the default profile, else `localhost:9092`.
 pub(super) fn brokers(name: Option<&str>) -> Result<String, Failure> {
     if name.is_none() && path().is_err() {
         return Ok(LOCAL.to_owned());

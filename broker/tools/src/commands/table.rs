@@ -1,4 +1,4 @@
-//! What a command shows: rows with the same fields in text, JSON and YAML.
+//! Command output: a table with the same fields in text, JSON and YAML.
 
 use std::io::Write as _;
 
@@ -10,11 +10,11 @@ use crate::failure::Failure;
 /// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    /// Columns for people
+    /// Aligned columns
     Text,
-    /// One array of objects
+    /// One JSON array of objects
     Json,
-    /// The same as YAML
+    /// One YAML list of objects
     Yaml,
 }
 
@@ -66,7 +66,7 @@ impl<const N: usize> Table<N> {
     }
 }
 
-/// A value in a column: lists by commas, `-` for what is missing.
+/// Formats a value for a text column. Lists are comma-separated, and a missing value is `-`.
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 pub(super) enum Command {
     /// List topics
     List {
-        /// Those of Kafka itself, too
+        /// Include internal topics
         #[arg(long)]
         internal: bool,
     },
@@ -26,10 +26,10 @@ pub(super) enum Command {
     /// Create a topic
     Create {
         topic: String,
-        /// Partitions [default: as the brokers are configured]
+        /// Number of partitions [default: the brokers' setting]
         #[arg(long)]
         partitions: Option<i32>,
-        /// Replicas of each partition [default: as the brokers are configured]
+        /// Replication factor [default: the brokers' setting]
         #[arg(long)]
         replicas: Option<i16>,
         /// A configuration, such as retention.ms=3600000
@@ -39,7 +39,7 @@ pub(super) enum Command {
     /// Show the configuration, or change it
     Config {
         topic: String,
-        /// KEY=VALUE sets a key, KEY= puts it back to its default
+        /// KEY=VALUE sets a key, KEY= resets it to its default
         changes: Vec<String>,
     },
     /// Delete topics and their records
@@ -89,10 +89,10 @@ pub(super) async fn run(
     }
 }
 
-/// Says what failed. Fails if anything did.
+/// Returns an error that lists the failed items, if there are any.
 fn failures(results: impl Iterator<Item = (String, Option<milena_client::Refused>)>) -> Result<(), Failure> {
     let failed: Vec<String> = results
-        .filter_map(|(name, refused)| Some(format!("{name}: {}", Failure::from(refused?).message())))
+        .filter_map(|(name, rejection)| Some(format!("{name}: {}", Failure::from(rejection?).message())))
         .collect();
     if failed.is_empty() { Ok(()) } else { Err(Failure::Failed(failed.join("\n"))) }
 }
@@ -119,7 +119,7 @@ async fn describe(
 ) -> Result<(), Failure> {
     let mut topics = all(cluster).await?;
     if let Some(missing) = names.iter().find(|name| !topics.iter().any(|topic| topic.name == **name)) {
-        return Err(Failure::Failed(format!("there is no topic {missing}")));
+        return Err(Failure::Failed(format!("topic {missing} does not exist")));
     }
     topics.retain(|topic| if names.is_empty() { !topic.internal } else { names.contains(&topic.name) });
     let partitions = || {
@@ -128,8 +128,8 @@ async fn describe(
             .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index)))
     };
     let offsets = async |spec: OffsetSpec| {
-        let wanted: BTreeMap<_, _> = partitions().map(|partition| (partition, spec)).collect();
-        cluster.ask(async || cluster.admin.list_offsets(&wanted, false).await).await
+        let requested: BTreeMap<_, _> = partitions().map(|partition| (partition, spec)).collect();
+        cluster.ask(async || cluster.admin.list_offsets(&requested, false).await).await
     };
     let (starts, ends) = (offsets(OffsetSpec::Earliest).await?, offsets(OffsetSpec::Latest).await?);
     let mut table = Table::new(["topic", "partition", "leader", "replicas", "in_sync", "start", "end"]);

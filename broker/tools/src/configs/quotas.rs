@@ -1,7 +1,6 @@
-//! `kafka-configs` for users, client ids and addresses: their quotas. A user has passwords, too, which are changed and shown
-//! beside them.
+//! `kafka-configs` for the quotas of users, client ids and IP addresses. It also changes and shows the passwords of users.
 //!
-//! Apache Kafka's tool prints entities and keys in an order that comes of hashes; here they are sorted.
+//! Apache Kafka's tool prints entities and keys in hash order. This tool sorts them.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -18,7 +17,7 @@ const OF_CLIENTS: [&str; 4] =
 const OF_ADDRESSES: [&str; 1] = ["connection_creation_rate"];
 
 impl Entity {
-    /// What the protocol calls its type.
+    /// Returns the entity type as the quota APIs name it.
     fn quota_type(&self) -> String {
         match self.kind {
             "users" => "user",
@@ -35,33 +34,33 @@ pub(super) async fn alter(
     (added, deleted): (&[(String, String)], &[String]),
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let wrong = |message: String| Err(Failure::Failed(message));
+    let fail = |message: String| Err(Failure::Failed(message));
     if entities.iter().any(|entity| entity.name.is_none()) {
-        return wrong("An entity name must be specified for every entity type".to_owned());
+        return fail("An entity name must be specified for every entity type".to_owned());
     }
     let keys: Vec<&str> = added.iter().map(|(key, _)| key).chain(deleted).map(String::as_str).collect();
     if let [Entity { kind: "users", name: Some(user) }] = entities
         && keys.iter().any(|key| users::is_mechanism(key))
     {
         if user.is_empty() {
-            return wrong("A default of all users has no password".to_owned());
+            return fail("The default user entity cannot have a password".to_owned());
         }
         if !keys.iter().all(|key| users::is_mechanism(key)) {
             let message = "Cannot alter both quota and SCRAM credential configs simultaneously for 'users'";
-            return wrong(message.to_owned());
+            return fail(message.to_owned());
         }
         return users::alter(cluster, user, (added, deleted), out).await;
     }
     let kind = entities[0].kind;
     let known = if kind == "ips" { &OF_ADDRESSES[..] } else { &OF_CLIENTS };
     if let Some(unknown) = keys.iter().find(|key| !known.contains(key)) {
-        return wrong(format!("{unknown} is no quota of {kind}, which are {}", known.join(", ")));
+        return fail(format!("{unknown} is not a quota for {kind}; valid quotas are {}", known.join(", ")));
     }
     let before = quotas(cluster, entities).await?.into_values().next().unwrap_or_default();
     let missing: Vec<&str> =
         deleted.iter().map(String::as_str).filter(|key| !before.contains_key(*key)).collect();
     if !missing.is_empty() {
-        return wrong(format!("Invalid config(s): {}", missing.join(",")));
+        return fail(format!("Invalid config(s): {}", missing.join(",")));
     }
     let mut values: BTreeMap<String, Option<f64>> = BTreeMap::new();
     for (key, value) in added {
@@ -77,17 +76,17 @@ pub(super) async fn alter(
     entities[0].say_updated(out)
 }
 
-/// The quotas of those that have exactly these types, and the names that are given.
+/// Returns the quotas of the entities that have exactly these types and match the given names.
 async fn quotas(
     cluster: &Cluster,
     entities: &[Entity],
 ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, Failure> {
-    let wanted = |entity: &Entity| match entity.name.as_deref() {
+    let requested = |entity: &Entity| match entity.name.as_deref() {
         None => QuotaMatch::Any,
         Some("") => QuotaMatch::One(None),
         Some(name) => QuotaMatch::One(Some(name.to_owned())),
     };
-    let filter = entities.iter().map(|entity| (entity.quota_type(), wanted(entity))).collect();
+    let filter = entities.iter().map(|entity| (entity.quota_type(), requested(entity))).collect();
     Ok(cluster.ask(async || cluster.admin.describe_client_quotas(&filter).await).await?)
 }
 

@@ -1,4 +1,4 @@
-//! `kafka-configs --entity-type users`: passwords of SCRAM.
+//! `kafka-configs --entity-type users`: changes and shows SCRAM credentials.
 
 use std::io::Write as _;
 
@@ -15,16 +15,16 @@ use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
 
-/// Whether a name is that of a mechanism, and not of a quota.
+/// Returns whether a config key names a SCRAM mechanism rather than a quota.
 pub(super) fn is_mechanism(name: &str) -> bool {
     mechanism(name).is_ok()
 }
 
-/// The number of a mechanism by its name.
+/// Returns the SCRAM mechanism with this name, and its wire code.
 fn mechanism(name: &str) -> Result<(Mechanism, i8), Failure> {
     match Mechanism::from_name(name) {
         Some(mechanism @ Mechanism::Scram(hash)) => Ok((mechanism, hash as i8)),
-        _ => Err(Failure::Failed(format!("{name} is no mechanism of SCRAM"))),
+        _ => Err(Failure::Failed(format!("{name} is not a SCRAM mechanism"))),
     }
 }
 
@@ -39,15 +39,15 @@ pub(super) async fn alter(
         Ok(ScramCredentialDeletion { name: user.into(), mechanism })
     });
     let upsertions = added.iter().map(|(name, value)| {
-        let (Mechanism::Scram(hash), number) = mechanism(name)? else { unreachable!("only SCRAM is taken") };
-        let option = |wanted: &str| {
+        let (Mechanism::Scram(hash), number) = mechanism(name)? else { unreachable!("only SCRAM is accepted") };
+        let option = |key: &str| {
             let pairs = value.split(',').filter_map(|pair| pair.split_once('='));
-            pairs.filter(|(name, _)| name.trim() == wanted).map(|(_, value)| value.trim()).next()
+            pairs.filter(|(name, _)| name.trim() == key).map(|(_, value)| value.trim()).next()
         };
-        let wrong = |what: &str| Failure::Failed(format!("Invalid credential property {value}: {what}"));
+        let invalid = |what: &str| Failure::Failed(format!("Invalid credential property {value}: {what}"));
         let iterations = option("iterations").map_or(Ok(ITERATIONS_MIN), str::parse);
-        let iterations = iterations.map_err(|_| wrong("iterations is no number"))?;
-        let password = option("password").ok_or_else(|| wrong("no password"))?;
+        let iterations = iterations.map_err(|_| invalid("iterations is not a number"))?;
+        let password = option("password").ok_or_else(|| invalid("no password"))?;
         let credential = hash.new_credential("");
         Ok(ScramCredentialUpsertion {
             name: user.into(),
@@ -74,18 +74,18 @@ pub(super) async fn describe(cluster: &Cluster, user: Option<&str>, out: &mut Ou
     let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await?;
     Refused::check(response.error_code, response.error_message.as_ref())?;
     for result in response.results.iter().filter(|result| result.error_code == 0) {
-        let shown = result.credential_infos.iter().filter_map(|info| {
-            let of_number =
+        let formatted = result.credential_infos.iter().filter_map(|info| {
+            let has_code =
                 |it: &Mechanism| matches!(it, Mechanism::Scram(hash) if *hash as i8 == info.mechanism);
-            let mechanism = Mechanism::ALL.into_iter().find(of_number)?;
+            let mechanism = Mechanism::ALL.into_iter().find(has_code)?;
             Some(format!("{}=iterations={}", mechanism.name(), info.iterations))
         });
-        let shown: Vec<_> = shown.collect();
+        let formatted: Vec<_> = formatted.collect();
         writeln!(
             out,
             "SCRAM credential configs for user-principal '{}' are {}",
             result.user,
-            shown.join(", ")
+            formatted.join(", ")
         )?;
     }
     Ok(())

@@ -1,11 +1,11 @@
-//! What Java's deserializers make of bytes, as text.
+//! Converts bytes to text in the same way as Kafka's Java deserializers.
 
 use std::borrow::Cow;
 use std::io;
 
 use crate::failure::Failure;
 
-/// A deserializer of Apache Kafka, by the name of its class.
+/// One of Apache Kafka's deserializers, named after its class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Deserializer {
     String,
@@ -19,7 +19,7 @@ pub(super) enum Deserializer {
 }
 
 impl Deserializer {
-    /// `None` for the one that changes nothing.
+    /// Looks up a deserializer by class name. Returns `None` for those that leave the bytes unchanged.
     pub(super) fn new(class: &str) -> Result<Option<Self>, Failure> {
         let name = class.trim().rsplit('.').next().unwrap_or_default().trim_end_matches("Deserializer");
         Ok(Some(match name {
@@ -34,7 +34,7 @@ impl Deserializer {
             "Boolean" => Self::Boolean,
             _ => {
                 return Err(Failure::Failed(format!(
-                    "{class} is a class of Java, and not one that is known here"
+                    "{class} is not a supported Java class"
                 )));
             }
         }))
@@ -55,14 +55,14 @@ impl Deserializer {
 }
 
 fn sized<const N: usize>(bytes: &[u8]) -> io::Result<[u8; N]> {
-    let wrong = |_| {
+    let invalid = |_| {
         let message = format!("Size of data received by the deserializer is not {N}, but {}", bytes.len());
         io::Error::new(io::ErrorKind::InvalidData, message)
     };
-    bytes.try_into().map_err(wrong)
+    bytes.try_into().map_err(invalid)
 }
 
-/// Java writes `1.0` and `1.0E10`.
+/// Formats a floating-point number as Java does: `1.0`, `1.0E10`.
 fn decimal<T: std::fmt::Debug>(number: T) -> String {
     let text = format!("{number:?}").replace('e', "E");
     match text.split_once('E') {
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn numbers_are_written_as_java_does() {
         let read = |class: &str, bytes: &[u8]| {
-            let deserializer = Deserializer::new(class).unwrap().expect("it changes something");
+            let deserializer = Deserializer::new(class).unwrap().expect("a converting deserializer");
             deserializer.read(bytes).map(|text| String::from_utf8_lossy(&text).into_owned())
         };
         let long = "org.apache.kafka.common.serialization.LongDeserializer";

@@ -1,4 +1,4 @@
-//! How a record is printed: Kafka's `DefaultMessageFormatter`.
+//! Formats records like Kafka's `DefaultMessageFormatter`.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use crate::connect::{self, Properties};
 use crate::failure::Failure;
 use crate::options::Options;
 
-/// What is printed beside key and value, in this order.
+/// The properties that enable the output columns, in output order.
 const COLUMNS: [&str; 8] = [
     "print.timestamp",
     "print.partition",
@@ -24,7 +24,7 @@ const COLUMNS: [&str; 8] = [
 
 #[derive(Debug)]
 pub(super) struct Format {
-    /// Which of [`COLUMNS`].
+    /// The enabled columns, as indexes into [`COLUMNS`].
     columns: Vec<usize>,
     key_separator: String,
     line_separator: String,
@@ -50,7 +50,7 @@ impl Format {
             None | Some("DefaultMessageFormatter") => Self::of(&properties),
             Some("NoOpMessageFormatter") => Ok(Self { columns: Vec::new(), ..Self::of(&properties)? }),
             Some(class) => {
-                Err(Failure::Failed(format!("{class} is a class of Java, and not one that is known here")))
+                Err(Failure::Failed(format!("{class} is not a supported Java class")))
             }
         }
     }
@@ -77,8 +77,8 @@ impl Format {
 
     pub(super) fn write(&self, from: &ConsumerRecord, out: &mut impl Write) -> io::Result<()> {
         let record = &from.record;
-        for (place, column) in self.columns.iter().enumerate() {
-            if place > 0 {
+        for (position, column) in self.columns.iter().enumerate() {
+            if position > 0 {
                 out.write_all(self.key_separator.as_bytes())?;
             }
             match COLUMNS[*column] {
@@ -106,8 +106,8 @@ impl Format {
         if from.record.headers.is_empty() {
             return write!(out, "NO_HEADERS");
         }
-        for (place, header) in from.record.headers.iter().enumerate() {
-            if place > 0 {
+        for (position, header) in from.record.headers.iter().enumerate() {
+            if position > 0 {
                 out.write_all(self.headers_separator.as_bytes())?;
             }
             write!(out, "{}:", header.key)?;

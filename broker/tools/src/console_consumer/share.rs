@@ -18,8 +18,8 @@ const WITHOUT: [&str; 6] =
     ["include", "partition", "offset", "from-beginning", "isolation-level", "skip-message-on-error"];
 const OWN: [Spec; 3] = [
     ("release", Takes::Nothing, "release the records, so that they are delivered again"),
-    ("reject", Takes::Nothing, "reject the records, so that they are given up"),
-    ("reject-message-on-error", Takes::Nothing, "reject a record that cannot be printed, and go on"),
+    ("reject", Takes::Nothing, "reject the records, so that they are not delivered again"),
+    ("reject-message-on-error", Takes::Nothing, "reject a record that cannot be printed, and continue"),
 ];
 /// The default group and client id.
 const NAME: &str = "console-share-consumer";
@@ -68,14 +68,14 @@ impl Printer {
 
     async fn print(&mut self, member: &mut ShareConsumer, out: &mut Out) -> Result<(), Failure> {
         let mut last = Instant::now();
-        while self.room() > 0 && self.limits.silence.is_none_or(|silence| last.elapsed() < silence) {
+        while self.room() > 0 && self.limits.silence.is_none_or(|idle_timeout| last.elapsed() < idle_timeout) {
             for acquired in
                 member.poll(i32::try_from(self.room()).unwrap_or(i32::MAX).min(POLL_RECORDS_MAX)).await?
             {
-                let (mut verdicts, mut written) = (Vec::new(), Ok(()));
+                let (mut acknowledge_types, mut written) = (Vec::new(), Ok(()));
                 for record in acquired.records.iter().take(self.room()) {
                     self.count += 1;
-                    verdicts.push(match self.format.write(record, out) {
+                    acknowledge_types.push(match self.format.write(record, out) {
                         Ok(()) => self.verdict,
                         Err(error)
                             if self.limits.skips_errors && error.kind() == io::ErrorKind::InvalidData =>
@@ -88,9 +88,9 @@ impl Printer {
                         }
                     });
                 }
-                // A record is accepted only when it has left this process.
+                // Flush first, so that a record is accepted only after it was written to the output.
                 out.flush()?;
-                if let Err(error) = member.acknowledge(&acquired, &verdicts).await {
+                if let Err(error) = member.acknowledge(&acquired, &acknowledge_types).await {
                     eprintln!("records may be delivered again: {error}");
                 }
                 written?;

@@ -1,4 +1,4 @@
-//! What a line of input is: Kafka's `LineMessageReader`.
+//! Parses input lines like Kafka's `LineMessageReader`.
 //!
 //! With `parse.headers` and `parse.key` a line is `h1:v1,h2:v2<tab>key<tab>value`.
 
@@ -17,7 +17,7 @@ pub(super) struct LineFormat {
     headers_delimiter: String,
     headers_separator: String,
     headers_key_separator: String,
-    /// What stands for null.
+    /// The text that represents null.
     null: Option<String>,
 }
 
@@ -41,7 +41,7 @@ impl LineFormat {
         Ok(format)
     }
 
-    /// Separators that are equal would be taken for each other.
+    /// Rejects equal separators, which would be ambiguous.
     fn check(&self) -> Result<(), Failure> {
         let separators = [
             ("headers.delimiter", &self.headers_delimiter),
@@ -52,7 +52,7 @@ impl LineFormat {
         let others = separators.into_iter().chain([("key.separator", &self.key_separator)]);
         let with_null = others.filter_map(|separator| Some((null?, separator)));
         let among = (0..3)
-            .flat_map(|place| separators[place + 1..].iter().map(move |other| (separators[place], *other)));
+            .flat_map(|position| separators[position + 1..].iter().map(move |other| (separators[position], *other)));
         match among.chain(with_null).find(|((_, one), (_, other))| one == other) {
             Some(((one, _), (other, _))) => {
                 Err(Failure::Failed(format!("{one} and {other} may not be equal")))
@@ -63,15 +63,15 @@ impl LineFormat {
 
     pub(super) fn record(&self, topic: &str, line: &[u8], number: u64) -> Result<ProducerRecord, Failure> {
         let mut rest = line;
-        let mut take = |is_wanted: bool, separator: &str, name: &str| {
-            let found = is_wanted.then(|| find(rest, separator.as_bytes())).flatten();
+        let mut take = |is_enabled: bool, separator: &str, name: &str| {
+            let found = is_enabled.then(|| find(rest, separator.as_bytes())).flatten();
             match found {
                 Some(at) => {
                     let part = &rest[..at];
                     rest = &rest[at + separator.len()..];
                     Ok(Some(part))
                 }
-                None if !is_wanted || self.ignores_errors => Ok(None),
+                None if !is_enabled || self.ignores_errors => Ok(None),
                 None => {
                     let line = String::from_utf8_lossy(line);
                     Err(Failure::Failed(format!("No {name} found on line number {number}: '{line}'")))
@@ -142,8 +142,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_refused_or_a_value() {
-        let refused = read(&["parse.key=true"], "v").unwrap_err();
-        assert_eq!(refused.message(), "No key separator found on line number 1: 'v'");
+        let rejection = read(&["parse.key=true"], "v").unwrap_err();
+        assert_eq!(rejection.message(), "No key separator found on line number 1: 'v'");
         assert_eq!(
             read(&["parse.key=true", "ignore.error=true"], "v").unwrap().value.as_deref(),
             Some(&b"v"[..])

@@ -15,16 +15,16 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     for group in wanted(options, cluster).await.map_err(described)? {
         let description =
             cluster.ask(async || cluster.admin.describe_group(&group).await).await.map_err(described)?;
-        let is_shown = check_state(&group, &description, out)?;
+        let exists = check_state(&group, &description, out)?;
         if options.has("members") {
             print_members(&group, &description, options.has("verbose"), out)?;
         } else if options.has("state") {
-            if is_shown {
+            if exists {
                 print_state(&group, &description, options.has("verbose"), out)?;
             }
         } else {
             let rows = offsets(cluster, &group, &description).await?;
-            if is_shown && !rows.is_empty() {
+            if exists && !rows.is_empty() {
                 print_offsets(&group, &rows, options.has("verbose"), out)?;
             }
         }
@@ -32,7 +32,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     Ok(())
 }
 
-/// Says what is unusual; whether there is anything to show.
+/// Prints a notice if the group is not stable. Returns whether the group exists.
 fn check_state(group: &str, description: &GroupDescription, out: &mut Out) -> Result<bool, Failure> {
     match &*description.state {
         "Dead" => {
@@ -46,7 +46,7 @@ fn check_state(group: &str, description: &GroupDescription, out: &mut Out) -> Re
     Ok(true)
 }
 
-/// A partition of a group, as it is printed.
+/// One output row: a partition of a group.
 struct Row {
     partition: TopicPartition,
     leader_epoch: String,
@@ -57,7 +57,8 @@ struct Row {
     member: [String; 3],
 }
 
-/// First the partitions of members, of those with most of them first, then the others with an offset.
+/// Returns the rows: first the assigned partitions, starting with the members that own the most, then the unassigned partitions
+/// that have a committed offset.
 async fn offsets(
     cluster: &Cluster,
     group: &str,
@@ -69,13 +70,13 @@ async fn offsets(
         description.members.iter().filter(|member| !member.partitions.is_empty()).collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.partitions.len()));
     let read: BTreeSet<&TopicPartition> = members.iter().flat_map(|member| &member.partitions).collect();
-    let nobody = || [MISSING, MISSING, MISSING].map(ToOwned::to_owned);
-    let of_members = members.iter().flat_map(|member| {
+    let no_member = || [MISSING, MISSING, MISSING].map(ToOwned::to_owned);
+    let assigned = members.iter().flat_map(|member| {
         let names = [member.id.clone(), member.host.clone(), member.client_id.clone()];
         member.partitions.iter().map(move |partition| (partition, names.clone()))
     });
-    let others = committed.keys().filter(|partition| !read.contains(partition)).map(|it| (it, nobody()));
-    let partitions: Vec<_> = of_members.chain(others).collect();
+    let others = committed.keys().filter(|partition| !read.contains(partition)).map(|it| (it, no_member()));
+    let partitions: Vec<_> = assigned.chain(others).collect();
     let latest: BTreeMap<_, _> =
         partitions.iter().map(|(partition, _)| ((*partition).clone(), OffsetSpec::Latest)).collect();
     let ends =
@@ -131,7 +132,7 @@ fn print_offsets(group: &str, rows: &[Row], is_verbose: bool, out: &mut Out) -> 
     Ok(writeln!(out)?)
 }
 
-/// `topic:0,1;other:2`.
+/// Formats an assignment as `topic:0,1;other:2`.
 pub(super) fn assignment(partitions: &[TopicPartition]) -> String {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (topic, index) in partitions {

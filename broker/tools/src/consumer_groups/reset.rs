@@ -14,7 +14,7 @@ use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::Options;
 
-/// Where to.
+/// The options that select the target of a reset.
 const TARGETS: [&str; 8] = [
     "to-offset",
     "shift-by",
@@ -32,7 +32,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     options.exclude("dry-run", &["execute"])?;
     if !options.has("dry-run") && !options.has("execute") {
         eprintln!(
-            "WARN: No action will be performed as the --execute option is missing. Add --dry-run if that is meant."
+            "WARN: No action will be performed as the --execute option is missing. Add --dry-run if that is intended."
         );
     }
     let target = options.one_of(&TARGETS).map_err(|_| {
@@ -58,7 +58,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
         if options.has("execute") && !offsets.is_empty() {
             let set = cluster.ask(async || cluster.admin.alter_group_offsets(group, &offsets).await).await;
             for result in set.map_err(described)?.into_values() {
-                result.map_err(|refused| described(refused.into()))?;
+                result.map_err(|rejection| described(rejection.into()))?;
             }
         }
         resets.insert(group.as_str(), offsets);
@@ -66,14 +66,14 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     if options.has("export") { export(&resets, out) } else { print(&resets, out) }
 }
 
-/// The state of a group that has members.
+/// Returns the state of the group if it has members, and `None` otherwise.
 async fn active_state(cluster: &Cluster, group: &str) -> Result<Option<String>, Failure> {
     match cluster.ask(async || cluster.admin.describe_group(group).await).await {
         Ok(description) => {
             let state = description.state;
             Ok((!["Empty", "Dead"].contains(&&*state)).then_some(state))
         }
-        Err(ClientError::Refused(refused)) if refused.code == ErrorCode::GroupIdNotFound => Ok(None),
+        Err(ClientError::Refused(rejection)) if rejection.code == ErrorCode::GroupIdNotFound => Ok(None),
         Err(error) => Err(described(error)),
     }
 }
@@ -125,23 +125,23 @@ async fn offsets(
     }
 }
 
-/// The offset of `spec` in each partition.
+/// Returns the offset for `spec` in each partition.
 pub(super) async fn at(
     cluster: &Cluster,
     partitions: &BTreeSet<TopicPartition>,
     spec: OffsetSpec,
 ) -> Result<Offsets, Failure> {
-    let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+    let specs = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
     let found =
-        cluster.ask(async || cluster.admin.list_offsets(&wanted, false).await).await.map_err(described)?;
+        cluster.ask(async || cluster.admin.list_offsets(&specs, false).await).await.map_err(described)?;
     let offset = |(partition, found): (TopicPartition, Result<FoundOffset, _>)| match found {
         Ok(found) => Ok((partition, found.offset.0)),
-        Err(refused) => Err(described(ClientError::Refused(refused))),
+        Err(rejection) => Err(described(ClientError::Refused(rejection))),
     };
     found.into_iter().map(offset).collect()
 }
 
-/// Where there is no later record, behind the last one.
+/// Returns the first offset at or after `time` in each partition, or the end offset if there is none.
 pub(super) async fn at_time(
     cluster: &Cluster,
     partitions: &BTreeSet<TopicPartition>,
@@ -163,9 +163,9 @@ pub(super) async fn at_time(
     Ok(found)
 }
 
-/// Offsets beyond a log become its start or its end.
-async fn within_logs(cluster: &Cluster, wanted: Offsets) -> Result<Offsets, Failure> {
-    let partitions = wanted.keys().cloned().collect();
+/// Clamps each offset to the range between the log start offset and the log end offset.
+async fn within_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
+    let partitions = requested.keys().cloned().collect();
     let starts = at(cluster, &partitions, OffsetSpec::Earliest).await?;
     let ends = at(cluster, &partitions, OffsetSpec::Latest).await?;
     let bounded = |(partition, offset): (TopicPartition, i64)| {
@@ -180,10 +180,10 @@ async fn within_logs(cluster: &Cluster, wanted: Offsets) -> Result<Offsets, Fail
         }
         (partition, bounded)
     };
-    Ok(wanted.into_iter().map(bounded).collect())
+    Ok(requested.into_iter().map(bounded).collect())
 }
 
-/// The time of `--to-datetime`, in UTC unless it says another zone, or of `--by-duration`.
+/// Returns the time from `--by-duration` or `--to-datetime`. A time without a zone is in UTC.
 pub(super) fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
     let text = options.required(target)?;
     let time = if target == "by-duration" {
@@ -196,15 +196,15 @@ pub(super) fn time(options: &Options, target: &str) -> Result<Timestamp, Failure
         };
         zoned.or_else(|_| plain())
     };
-    let wrong = |_| match target {
+    let invalid = |_| match target {
         "by-duration" => "Text cannot be parsed to a Duration".to_owned(),
-        _ => format!("--{target} {text} is no time: write YYYY-MM-DDTHH:mm:SS.sss"),
+        _ => format!("--{target} {text} is not a valid time: expected YYYY-MM-DDTHH:mm:SS.sss"),
     };
-    let time = time.map_err(|error| Failure::Failed(wrong(error)))?;
+    let time = time.map_err(|error| Failure::Failed(invalid(error)))?;
     Ok(Timestamp(time.as_millisecond()))
 }
 
-/// Lines of `topic,partition,offset` for one group, or of `group,topic,partition,offset`.
+/// Reads a CSV file with lines of `topic,partition,offset` (for one group) or `group,topic,partition,offset`.
 fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>, Failure> {
     let text = std::fs::read_to_string(path).map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
@@ -222,8 +222,8 @@ fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, O
             let [topic, index, offset] = *cells else { return None };
             Some(((topic.to_owned(), PartitionIndex(index.parse().ok()?)), offset.parse().ok()?))
         };
-        let wrong = || Failure::Usage(format!("{path}: line {number} is not topic,partition,offset: {line}"));
-        let (partition, offset) = parsed().ok_or_else(wrong)?;
+        let invalid = || Failure::Usage(format!("{path}: line {number} is not topic,partition,offset: {line}"));
+        let (partition, offset) = parsed().ok_or_else(invalid)?;
         plan.entry(group.to_owned()).or_default().insert(partition, offset);
     }
     Ok(plan)

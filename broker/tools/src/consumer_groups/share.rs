@@ -18,7 +18,7 @@ const ABOUT: &str = "List, describe and delete share groups, or reset their offs
 /// The options of `kafka-consumer-groups` that this tool lacks.
 const WITHOUT: [&str; 8] =
     ["validate-regex", "type", "export", "to-current", "to-offset", "shift-by", "by-duration", "from-file"];
-/// The columns of `--verbose`.
+/// The columns that are shown only with `--verbose`.
 const VERBOSE: [&str; 4] = ["LEADER-EPOCH", "MEMBER-EPOCH", "GROUP-EPOCH", "ASSIGNMENT-EPOCH"];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     reported("share", done, out)
 }
 
-/// Each column has a title and a least width.
+/// Formats a table. Each column has a title and a minimum width.
 fn table<const N: usize>(
     options: &Options,
     columns: [(&str, usize); N],
@@ -55,7 +55,7 @@ fn table<const N: usize>(
     rows.iter().map(line).collect()
 }
 
-/// The state of each share group.
+/// Returns the state of each share group.
 async fn states(cluster: &Cluster) -> Result<BTreeMap<String, String>, Failure> {
     let groups = cluster.ask(async || cluster.admin.list_groups().await).await.map_err(described)?;
     Ok(groups
@@ -73,18 +73,18 @@ async fn wanted(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>
 }
 
 async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let given = options.value("state").unwrap_or_default();
-    let wanted: Vec<_> = given.split_terminator(',').map(|state| state.trim().to_lowercase()).collect();
-    if !wanted.iter().all(|state| ["stable", "empty", "dead"].contains(&&**state)) {
+    let argument = options.value("state").unwrap_or_default();
+    let requested: Vec<_> = argument.split_terminator(',').map(|state| state.trim().to_lowercase()).collect();
+    if !requested.iter().all(|state| ["stable", "empty", "dead"].contains(&&**state)) {
         return Err(Failure::Usage(format!(
-            "Invalid state list '{given}'. Valid states are: Stable, Empty, Dead"
+            "Invalid state list '{argument}'. Valid states are: Stable, Empty, Dead"
         )));
     }
     let mut groups = states(cluster).await?;
     if !options.has("state") {
         return Ok(groups.keys().try_for_each(|group| writeln!(out, "{group}"))?);
     }
-    groups.retain(|_, state| wanted.is_empty() || wanted.contains(&state.to_lowercase()));
+    groups.retain(|_, state| requested.is_empty() || requested.contains(&state.to_lowercase()));
     Ok(write!(out, "{}", table(options, [("GROUP", 15), ("STATE", 0)], groups.into_iter().map(Into::into)))?)
 }
 
@@ -194,7 +194,7 @@ async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> R
     match cluster.ask(async || admin.describe_share_group(group).await).await {
         Ok(found) if found.members.is_empty() => {}
         Ok(_) => return Err(Failure::Usage(format!("Share group '{group}' is not empty."))),
-        Err(ClientError::Refused(refused)) if refused.code == ErrorCode::GroupIdNotFound => {}
+        Err(ClientError::Refused(rejection)) if rejection.code == ErrorCode::GroupIdNotFound => {}
         Err(error) => return Err(described(error)),
     }
     let partitions = match scope {
@@ -225,15 +225,15 @@ async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     let (group, topics) = (options.required("group")?, Vec::from_iter(options.values("topic")));
     let results =
         match cluster.ask(async || cluster.admin.delete_share_group_offsets(group, &topics).await).await {
-            Err(ClientError::Refused(refused)) => {
-                writeln!(out, "\nError: {}", java::message(&refused))?;
-                topics.iter().map(|topic| ((*topic).to_owned(), Err(refused.clone()))).collect()
+            Err(ClientError::Refused(rejection)) => {
+                writeln!(out, "\nError: {}", java::message(&rejection))?;
+                topics.iter().map(|topic| ((*topic).to_owned(), Err(rejection.clone()))).collect()
             }
             results => results.map_err(described)?,
         };
     let rows = results.into_iter().map(|(topic, result)| match result {
         Ok(()) => [topic, "Successful".to_owned()],
-        Err(refused) => [topic, format!("Error: {}", java::message(&refused))],
+        Err(rejection) => [topic, format!("Error: {}", java::message(&rejection))],
     });
     Ok(write!(out, "\n{}", table(options, [("TOPIC", 15), ("STATUS", 0)], rows))?)
 }

@@ -20,19 +20,19 @@ use crate::reader::{Reader, Source};
 const ABOUT: &str = "Measure how fast records are read.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("topic", Takes::Value, "the topic"),
-    ("include", Takes::Value, "a regular expression for topics"),
-    ("num-records", Takes::Value, "how many records"),
-    ("messages", Takes::Value, "the same"),
+    ("topic", Takes::Value, "topic to consume from"),
+    ("include", Takes::Value, "regular expression that selects the topics"),
+    ("num-records", Takes::Value, "number of records to consume"),
+    ("messages", Takes::Value, "alias of --num-records"),
     ("group", Takes::Value, "read as a member of this group"),
-    ("from-latest", Takes::Nothing, "begin with the next record to come"),
-    ("timeout", Takes::Value, "longest pause between two records, in milliseconds [10000]"),
-    ("fetch-size", Takes::Value, "bytes of a partition that are read at once"),
-    ("command-config", Takes::Value, "properties file of the consumer"),
-    ("command-property", Takes::Values, "property of the consumer: name=value"),
-    ("show-detailed-stats", Takes::Nothing, "a line for each interval, and no summary"),
-    ("reporting-interval", Takes::Value, "milliseconds between two lines [5000]"),
-    ("hide-header", Takes::Nothing, "without the names of the columns"),
+    ("from-latest", Takes::Nothing, "start at the end of the log"),
+    ("timeout", Takes::Value, "maximum time between two records, in milliseconds [10000]"),
+    ("fetch-size", Takes::Value, "maximum bytes per partition in one fetch"),
+    ("command-config", Takes::Value, "consumer properties file"),
+    ("command-property", Takes::Values, "consumer property: name=value"),
+    ("show-detailed-stats", Takes::Nothing, "print one line per interval instead of a summary"),
+    ("reporting-interval", Takes::Value, "milliseconds between two reports [5000]"),
+    ("hide-header", Takes::Nothing, "do not print the column headers"),
     ("print-metrics", Takes::Nothing, "has no effect"),
     ("socket-buffer-size", Takes::Value, "has no effect"),
     ("date-format", Takes::Value, "has no effect"),
@@ -41,7 +41,7 @@ const TIME: &str = "%Y-%m-%d %H:%M:%S:%3f";
 const COLUMNS: &str = "data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, \
      fetch.nMsg.sec";
 
-/// What was read since a moment.
+/// The records and bytes consumed since a point in time.
 #[derive(Clone, Copy)]
 struct Count {
     since: Instant,
@@ -55,8 +55,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     if let Some(size) = options.value("fetch-size") {
         properties.insert("max.partition.fetch.bytes".to_owned(), size.to_owned());
     }
-    let wanted = options.one_of(&["num-records", "messages"])?;
-    let wanted: u64 = options.number(wanted)?.unwrap_or_default();
+    let record_count = options.one_of(&["num-records", "messages"])?;
+    let record_count: u64 = options.number(record_count)?.unwrap_or_default();
     let source = match options.one_of(&["topic", "include"])? {
         "topic" => Source::Topic(options.required("topic")?.to_owned()),
         _ => Source::Matching(TopicPattern::new(options.required("include")?)?),
@@ -66,7 +66,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let group = options.value("group").map(|group| client_options::member(&properties, group)).transpose()?;
     let mut reader =
         Reader::new(&cluster.admin, source, (client_options::consumer(&properties, reset)?, group));
-    let patience = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
+    let timeout = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000).max(1));
     let is_detailed = options.has("show-detailed-stats");
     if !options.has("hide-header") {
@@ -75,7 +75,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let start = Zoned::now();
     let mut all = Count { since: Instant::now(), records: 0, bytes: 0 };
     let (mut last, mut window, mut first) = (all.since, all, None);
-    while all.records < wanted && last.elapsed() <= patience {
+    while all.records < record_count && last.elapsed() <= timeout {
         let records = reader.poll(Duration::from_millis(100)).await?;
         if !records.is_empty() {
             last = Instant::now();
@@ -93,8 +93,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             window = Count { since: Instant::now(), ..all };
         }
     }
-    if all.records < wanted {
-        let ms = patience.as_millis();
+    if all.records < record_count {
+        let ms = timeout.as_millis();
         writeln!(
             out,
             "WARNING: Exiting before consuming the expected number of records: timeout ({ms} ms) exceeded. You can use the \
@@ -113,7 +113,8 @@ fn size(record: &ConsumerRecord) -> usize {
     [&record.record.key, &record.record.value].into_iter().flatten().map(|bytes| bytes.len()).sum()
 }
 
-/// `part` was read since its beginning, of which `joining` was spent before the first record.
+/// Formats the statistics columns. `all` is the total, `part` covers the reported interval, and `joining` is the part of that
+/// interval before the first record arrived.
 fn columns(all: Count, part: Count, joining: Duration) -> String {
     let elapsed = part.since.elapsed();
     let fetching = elapsed.saturating_sub(joining);

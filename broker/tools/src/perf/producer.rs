@@ -1,4 +1,4 @@
-//! `kafka-producer-perf-test`. Scripts read the last line.
+//! `kafka-producer-perf-test`. Scripts parse the last line of the output.
 
 use std::cell::RefCell;
 use std::io::Write as _;
@@ -20,38 +20,38 @@ use crate::options::{self, Options, Spec, Takes};
 const ABOUT: &str = "Measure how fast records are written.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
-    ("topic", Takes::Value, "the topic"),
-    ("num-records", Takes::Value, "how many records"),
-    ("record-size", Takes::Value, "bytes of each"),
-    ("payload-file", Takes::Value, "a file with records to choose from"),
-    ("payload-delimiter", Takes::Value, "what stands between them [a new line]"),
-    ("payload-monotonic", Takes::Nothing, "records are numbers"),
-    ("throughput", Takes::Value, "records a second; -1 for no limit"),
-    ("command-config", Takes::Value, "properties file of the producer"),
-    ("command-property", Takes::Values, "properties of the producer: name=value ..."),
+    ("topic", Takes::Value, "topic to produce to"),
+    ("num-records", Takes::Value, "number of records to produce"),
+    ("record-size", Takes::Value, "size of each record in bytes"),
+    ("payload-file", Takes::Value, "file with the record values to send"),
+    ("payload-delimiter", Takes::Value, "delimiter between the values in the payload file [newline]"),
+    ("payload-monotonic", Takes::Nothing, "send increasing numbers as record values"),
+    ("throughput", Takes::Value, "records per second; -1 for no limit"),
+    ("command-config", Takes::Value, "producer properties file"),
+    ("command-property", Takes::Values, "producer properties: name=value ..."),
     ("print-metrics", Takes::Nothing, "has no effect"),
-    ("transactional-id", Takes::Value, "refused: this tool writes outside of transactions"),
-    ("transaction-duration-ms", Takes::Value, "refused: this tool writes outside of transactions"),
-    ("warmup-records", Takes::Value, "records that the second summary leaves out"),
+    ("transactional-id", Takes::Value, "not supported: this tool does not use transactions"),
+    ("transaction-duration-ms", Takes::Value, "not supported: this tool does not use transactions"),
+    ("warmup-records", Takes::Value, "number of initial records to exclude from the steady state summary"),
     ("reporting-interval", Takes::Value, "milliseconds between two reports [5000]"),
 ];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let wrong = |message: &str| Err(Failure::Usage(message.to_owned()));
+    let invalid = |message: &str| Err(Failure::Usage(message.to_owned()));
     let number = |name: &str| -> Result<u64, Failure> { Ok(options.number(name)?.unwrap_or(0)) };
     for name in ["topic", "num-records", "throughput"] {
         options.required(name)?;
     }
     if options.has("transactional-id") || options.has("transaction-duration-ms") {
-        return Err(Failure::Failed("this tool writes outside of transactions".to_owned()));
+        return Err(Failure::Failed("this tool does not support transactions".to_owned()));
     }
     let (records, warmup) = (number("num-records")?, number("warmup-records")?);
     if records == 0 {
-        return wrong("--num-records should be greater than zero.");
+        return invalid("--num-records should be greater than zero.");
     }
     if warmup >= records {
-        return wrong(
+        return invalid(
             "The value for --warmup-records must be strictly fewer than the number of records in the test",
         );
     }
@@ -70,7 +70,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             let (since, bytes) = (Instant::now(), value.len());
             let record =
                 ProducerRecord { topic: topic.to_owned(), value: Some(value), ..ProducerRecord::default() };
-            // The buffer of the producer bounds what is on its way.
+            // The producer's buffer limits the number of records in flight.
             sent.send((index, since, bytes, producer.send(record).await?)).ok();
             if throughput > 0.0 {
                 sleep_until(began + Duration::from_secs_f64((index + 1) as f64 / throughput)).await;
@@ -106,7 +106,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 
 fn connect(options: &Options) -> Result<Producer, Failure> {
     let mut properties = connect::properties(options)?;
-    // All values of one --producer-props.
+    // `--producer-props` takes several values. All but the first are parsed as positional arguments.
     properties.extend(connect::pairs(options.rest.iter().map(String::as_str)));
     let servers =
         options.value("bootstrap-server").or(properties.get("bootstrap.servers").map(String::as_str));
@@ -119,7 +119,7 @@ fn connect(options: &Options) -> Result<Producer, Failure> {
 
 enum Payloads {
     Numbers,
-    /// One of them each time.
+    /// Payloads that are sent in rotation.
     Some(Vec<Bytes>),
 }
 
@@ -132,7 +132,7 @@ impl Payloads {
                 if size == 0 {
                     return Err(Failure::Usage("--record-size should be greater than zero.".to_owned()));
                 }
-                // Letters in an order without a period that a codec would find.
+                // Pseudo-random letters, so that a compression codec finds no repeating pattern.
                 let mut state = 0x9e37_79b9_7f4a_7c15_u64;
                 let mut letter = || {
                     state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -158,14 +158,14 @@ impl Payloads {
         match self {
             Self::Numbers => index.to_string().into(),
             Self::Some(payloads) => {
-                let place = usize::try_from(index).unwrap_or_default() % payloads.len();
-                payloads[place].clone()
+                let position = usize::try_from(index).unwrap_or_default() % payloads.len();
+                payloads[position].clone()
             }
         }
     }
 }
 
-/// What came of the records since a moment.
+/// Latency and throughput statistics since a point in time.
 struct Stats {
     began: Instant,
     name: &'static str,
@@ -175,7 +175,7 @@ struct Stats {
     window_began: Instant,
 }
 
-/// Records that were delivered: how many milliseconds each took, and their bytes.
+/// The latency histogram, in milliseconds, and the total size of the delivered records.
 struct Latencies {
     ms: Histogram<u64>,
     bytes: usize,
@@ -191,7 +191,7 @@ impl Latencies {
         self.bytes += bytes;
     }
 
-    /// Records and megabytes a second.
+    /// Returns records per second and megabytes per second.
     fn rates(&self, since: Instant) -> (f64, f64) {
         let elapsed = since.elapsed().as_secs_f64().max(0.001);
         (self.ms.len() as f64 / elapsed, self.bytes as f64 / elapsed / MB)

@@ -1,4 +1,4 @@
-//! Moves between the log directories of a broker.
+//! Moves replicas between the log directories of a broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -18,26 +18,26 @@ use crate::failure::Failure;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a replica is, and where it moves to.
+/// The current log directory of a replica, and the future one while it is being moved.
 #[derive(Debug, Default)]
 struct Place {
     current: Option<String>,
     future: Option<String>,
 }
 
-/// The directory of each replica, as far as the brokers answer.
+/// Returns the log directory of each replica that is on an unfenced broker.
 pub(super) async fn of(cluster: &Cluster, assignment: &Assignment) -> Result<Dirs, Failure> {
     let replicas =
         assignment.iter().flat_map(|(partition, nodes)| nodes.iter().map(|node| (partition.clone(), *node)));
-    let places = places(cluster, replicas.collect()).await?;
-    Ok(places.into_iter().filter_map(|(replica, place)| Some((replica, place.current?))).collect())
+    let locations = places(cluster, replicas.collect()).await?;
+    Ok(locations.into_iter().filter_map(|(replica, location)| Some((replica, location.current?))).collect())
 }
 
 async fn places(cluster: &Cluster, replicas: BTreeSet<Replica>) -> Result<BTreeMap<Replica, Place>, Failure> {
     let brokers = super::brokers(cluster).await?;
-    let wanted: BTreeSet<NodeId> = replicas.iter().map(|(_, node)| *node).collect();
-    let mut places: BTreeMap<Replica, Place> = BTreeMap::new();
-    for node in wanted.intersection(&brokers) {
+    let nodes: BTreeSet<NodeId> = replicas.iter().map(|(_, node)| *node).collect();
+    let mut locations: BTreeMap<Replica, Place> = BTreeMap::new();
+    for node in nodes.intersection(&brokers) {
         let request = DescribeLogDirsRequest { topics: None };
         for dir in cluster.admin.broker(*node).await?.send(&request).await?.results {
             for topic in &dir.topics {
@@ -48,37 +48,37 @@ async fn places(cluster: &Cluster, replicas: BTreeSet<Replica>) -> Result<BTreeM
                     if !replicas.contains(&replica) {
                         continue;
                     }
-                    let place = places.entry(replica).or_default();
-                    let of = if partition.is_future_key { &mut place.future } else { &mut place.current };
-                    *of = Some(dir.log_dir.to_string());
+                    let location = locations.entry(replica).or_default();
+                    let slot = if partition.is_future_key { &mut location.future } else { &mut location.current };
+                    *slot = Some(dir.log_dir.to_string());
                 }
             }
         }
     }
-    Ok(places)
+    Ok(locations)
 }
 
-/// Says how far each move is, and whether one goes on.
-pub(super) async fn verify(cluster: &Cluster, wanted: &Dirs, out: &mut Out) -> Result<bool, Failure> {
-    let mut places = places(cluster, wanted.keys().cloned().collect()).await?;
-    let mut goes_on = false;
-    let mut ordered: Vec<_> = wanted.iter().collect();
+/// Prints the status of each move. Returns whether any move is still in progress.
+pub(super) async fn verify(cluster: &Cluster, requested: &Dirs, out: &mut Out) -> Result<bool, Failure> {
+    let mut locations = places(cluster, requested.keys().cloned().collect()).await?;
+    let mut is_in_progress = false;
+    let mut ordered: Vec<_> = requested.iter().collect();
     ordered.sort_by_key(|((partition, node), _)| (*node, partition));
     for (replica, target) in ordered {
-        let ((partition, node), place) = (replica, places.remove(replica).unwrap_or_default());
+        let ((partition, node), location) = (replica, locations.remove(replica).unwrap_or_default());
         let name = name(partition);
-        match (place.current, place.future) {
+        match (location.current, location.future) {
             (None, _) => writeln!(
                 out,
                 "Partition {name} is not found in any live log dir on broker {node}. There is likely an offline log directory on \
                  the broker."
             )?,
             (_, Some(future)) if future == *target => {
-                goes_on = true;
+                is_in_progress = true;
                 writeln!(out, "Reassignment of replica {} is still in progress.", replica_name(replica))?;
             }
             (_, Some(future)) => {
-                goes_on = true;
+                is_in_progress = true;
                 writeln!(
                     out,
                     "Partition {name} on broker {node} is being moved to log dir {future} instead of {target}."
@@ -95,29 +95,29 @@ pub(super) async fn verify(cluster: &Cluster, wanted: &Dirs, out: &mut Out) -> R
             }
         }
     }
-    if wanted.is_empty() {
+    if requested.is_empty() {
         writeln!(out)?;
     }
-    Ok(goes_on)
+    Ok(is_in_progress)
 }
 
-/// Sends replicas that move back to where they are.
+/// Cancels active moves by moving each replica back to its current directory.
 pub(super) async fn cancel(
     cluster: &Cluster,
-    wanted: &Dirs,
+    requested: &Dirs,
     timeout_ms: u64,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let places = places(cluster, wanted.keys().cloned().collect()).await?;
-    let moving = places.into_iter().filter(|(_, place)| place.future.is_some());
-    let back: Dirs = moving.filter_map(|(replica, place)| Some((replica, place.current?))).collect();
+    let locations = places(cluster, requested.keys().cloned().collect()).await?;
+    let moving = locations.into_iter().filter(|(_, location)| location.future.is_some());
+    let back: Dirs = moving.filter_map(|(replica, location)| Some((replica, location.current?))).collect();
     if back.is_empty() {
         return Ok(write!(out, "None of the specified partition moves are active.")?);
     }
     change(cluster, back, timeout_ms, out).await
 }
 
-/// Begins to move replicas, as soon as each is there.
+/// Starts moving the replicas. Retries until each replica exists on its broker or the timeout expires.
 pub(super) async fn change(
     cluster: &Cluster,
     mut pending: Dirs,
@@ -150,7 +150,7 @@ pub(super) async fn change(
     Ok(())
 }
 
-/// Asks every broker once; yields the replicas that it agreed to move.
+/// Sends one AlterReplicaLogDirs request to each broker. Returns the replicas whose move was accepted.
 async fn ask(cluster: &Cluster, pending: &Dirs) -> Result<Vec<Replica>, Failure> {
     let mut by_broker: BTreeMap<NodeId, BTreeMap<&str, BTreeMap<&str, Vec<i32>>>> = BTreeMap::new();
     for (((topic, index), node), dir) in pending {
@@ -171,7 +171,7 @@ async fn ask(cluster: &Cluster, pending: &Dirs) -> Result<Vec<Replica>, Failure>
                     ((topic.topic_name.to_string(), PartitionIndex(partition.partition_index)), node);
                 match ErrorCode::from(partition.error_code) {
                     ErrorCode::None => begun.push(replica),
-                    // It is still on its way to this broker.
+                    // The replica has not been created on this broker yet.
                     ErrorCode::ReplicaNotAvailable => {}
                     _ => {
                         let message = format!("Error: Failed to alter dir for {}", replica_name(&replica));

@@ -1,4 +1,4 @@
-//! The files of `kafka-reassign-partitions`.
+//! The JSON file format of `kafka-reassign-partitions`.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ pub(super) type Replica = (TopicPartition, NodeId);
 /// Log directories by replica.
 pub(super) type Dirs = BTreeMap<Replica, String>;
 
-/// Any directory that the broker likes.
+/// The `log_dirs` value that lets the broker choose the directory.
 const ANY: &str = "any";
 
-/// What a file asks for.
+/// The target replicas and log directories from a reassignment file.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     pub(super) replicas: Assignment,
@@ -27,13 +27,13 @@ pub(super) struct Wanted {
 
 impl Wanted {
     pub(super) fn read(path: &str) -> Result<Self, Failure> {
-        let mut wanted = Self::default();
+        let mut requested = Self::default();
         for (partition, entry) in partitions::read(path)? {
-            let wrong =
-                |what: &str| Failure::Failed(format!("{path}: {what} of {} are no list", name(&partition)));
-            let replicas = numbers(entry.get("replicas")).ok_or_else(|| wrong("replicas"))?;
+            let invalid =
+                |what: &str| Failure::Failed(format!("{path}: {what} of {} must be a list", name(&partition)));
+            let replicas = numbers(entry.get("replicas")).ok_or_else(|| invalid("replicas"))?;
             let dirs = match entry.get("log_dirs") {
-                Some(dirs) => texts(dirs).ok_or_else(|| wrong("log_dirs"))?,
+                Some(dirs) => texts(dirs).ok_or_else(|| invalid("log_dirs"))?,
                 None => vec![ANY.to_owned(); replicas.len()],
             };
             if dirs.len() != replicas.len() {
@@ -46,13 +46,13 @@ impl Wanted {
             }
             let replicas: Vec<NodeId> = replicas.into_iter().map(NodeId).collect();
             let placed = replicas.iter().zip(dirs).filter(|(_, dir)| dir != ANY);
-            wanted.dirs.extend(placed.map(|(node, dir)| ((partition.clone(), *node), dir)));
-            wanted.replicas.insert(partition, replicas);
+            requested.dirs.extend(placed.map(|(node, dir)| ((partition.clone(), *node), dir)));
+            requested.replicas.insert(partition, replicas);
         }
-        Ok(wanted)
+        Ok(requested)
     }
 
-    /// Refuses what cannot be carried out.
+    /// Rejects an empty plan, an empty replica list and duplicate replicas.
     pub(super) fn checked(self) -> Result<Self, Failure> {
         let failed = |message: String| Err(Failure::Failed(format!("Error: {message}")));
         if self.replicas.is_empty() {
@@ -62,9 +62,9 @@ impl Wanted {
             if replicas.is_empty() {
                 return failed("Partition replica list cannot be empty".to_owned());
             }
-            let twice = (1..replicas.len()).find(|place| replicas[..*place].contains(&replicas[*place]));
-            if let Some(place) = twice {
-                let (name, node) = (name(partition), replicas[place]);
+            let duplicate = (1..replicas.len()).find(|position| replicas[..*position].contains(&replicas[*position]));
+            if let Some(position) = duplicate {
+                let (name, node) = (name(partition), replicas[position]);
                 return failed(format!(
                     "Partition replica lists may not contain duplicate entries: {name} contains multiple entries for {node}"
                 ));
@@ -82,11 +82,11 @@ fn texts(value: &Value) -> Option<Vec<String>> {
     value.as_array()?.iter().map(|text| Some(text.as_str()?.to_owned())).collect()
 }
 
-/// The text of a file that asks for this.
+/// Formats an assignment as a reassignment file.
 pub(super) fn json(assignment: &Assignment, dirs: &Dirs) -> String {
     let partition = |(partition, replicas): (&TopicPartition, &Vec<NodeId>)| {
         let dir = |node: &NodeId| dirs.get(&(partition.clone(), *node)).map_or(ANY, String::as_str);
-        // In Kafka's order, which a map of JSON does not keep.
+        // Formatted by hand to keep Kafka's key order, which a JSON map does not preserve.
         format!(
             r#"{{"topic":{},"partition":{},"replicas":{},"log_dirs":{}}}"#,
             json!(partition.0),

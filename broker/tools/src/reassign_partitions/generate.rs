@@ -38,7 +38,7 @@ async fn candidates(cluster: &Cluster, options: &Options) -> Result<Vec<Candidat
     let listed = options.required("broker-list")?;
     let ids: Result<Vec<i32>, _> = listed.split(',').map(|id| id.trim().parse()).collect();
     let ids =
-        ids.map_err(|_| Failure::Failed(format!("Error: --broker-list {listed} is no list of broker ids")))?;
+        ids.map_err(|_| Failure::Failed(format!("Error: --broker-list {listed} is not a list of broker ids")))?;
     if ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
         return Err(Failure::Failed(format!("Error: Broker list contains duplicate entries: {listed}")));
     }
@@ -57,13 +57,13 @@ async fn candidates(cluster: &Cluster, options: &Options) -> Result<Vec<Candidat
     Ok(candidates)
 }
 
-/// The names in a file.
+/// Reads the topic names from a `--topics-to-move-json-file`.
 fn topics(path: &str) -> Result<BTreeSet<String>, Failure> {
     let failed = |reason: String| Failure::Failed(format!("Error: {path}: {reason}"));
     let text = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
     let json: Value =
-        serde_json::from_slice(text).map_err(|error| failed(format!("no valid JSON: {error}")))?;
+        serde_json::from_slice(text).map_err(|error| failed(format!("invalid JSON: {error}")))?;
     if let Some(version) = json.get("version").filter(|version| **version != 1) {
         return Err(failed(format!("Not supported version field value {version}")));
     }
@@ -71,7 +71,7 @@ fn topics(path: &str) -> Result<BTreeSet<String>, Failure> {
     let mut topics = BTreeSet::new();
     for entry in listed {
         let name = entry.get("topic").and_then(Value::as_str);
-        let name = name.ok_or_else(|| failed(format!("{entry} names no topic")))?;
+        let name = name.ok_or_else(|| failed(format!("{entry} has no topic name")))?;
         if !topics.insert(name.to_owned()) {
             return Err(failed(format!("List of topics to reassign contains duplicate entries: [{name}]")));
         }

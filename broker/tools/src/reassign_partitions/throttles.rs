@@ -1,4 +1,4 @@
-//! How fast replicas may move: keys of brokers and topics that are set before, and lifted after.
+//! Reassignment throttles: broker and topic configs that are set before a reassignment and removed after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -21,11 +21,11 @@ const REPLICAS: [&str; 2] =
 
 type Changes = BTreeMap<ConfigResource, BTreeMap<String, ConfigChange>>;
 
-/// Sets what the options ask for.
+/// Sets the throttles that the command-line options specify.
 pub(super) async fn set(
     cluster: &Cluster,
     options: &Options,
-    wanted: &Wanted,
+    requested: &Wanted,
     (moving, current): (&BTreeMap<TopicPartition, Reassignment>, &Assignment),
     out: &mut Out,
 ) -> Result<(), Failure> {
@@ -41,7 +41,7 @@ pub(super) async fn set(
         keys.iter().map(|key| ((*key).to_owned(), ConfigChange::Set(rate.to_string()))).collect()
     };
     if let Some(rate) = between_brokers {
-        let (topics, brokers) = moves(wanted, moving, current);
+        let (topics, brokers) = moves(requested, moving, current);
         apply(cluster, topics).await?;
         apply(
             cluster,
@@ -51,7 +51,7 @@ pub(super) async fn set(
         writeln!(out, "The inter-broker throttle limit was set to {rate} B/s")?;
     }
     if let Some(rate) = between_dirs {
-        let brokers: BTreeSet<NodeId> = wanted.dirs.keys().map(|(_, node)| *node).collect();
+        let brokers: BTreeSet<NodeId> = requested.dirs.keys().map(|(_, node)| *node).collect();
         apply(
             cluster,
             brokers.into_iter().map(|node| (ConfigResource::broker(node), set(&[DIRS_RATE], rate))).collect(),
@@ -62,21 +62,21 @@ pub(super) async fn set(
     Ok(())
 }
 
-/// The replicas that are throttled, by topic, and their brokers. Where a partition moves already, its new replicas are still those
-/// that were not there when it began.
+/// Returns the throttled-replica configs for each topic, and the brokers involved. For a partition that is already being
+/// reassigned, the replicas that are being added still count as targets, not as sources.
 fn moves(
-    wanted: &Wanted,
+    requested: &Wanted,
     moving: &BTreeMap<TopicPartition, Reassignment>,
     current: &Assignment,
 ) -> (Changes, BTreeSet<NodeId>) {
     let mut lists: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
     let mut brokers = BTreeSet::new();
-    for partition in moving.keys().chain(wanted.replicas.keys()).collect::<BTreeSet<_>>() {
+    for partition in moving.keys().chain(requested.replicas.keys()).collect::<BTreeSet<_>>() {
         let sources: Vec<NodeId> = match moving.get(partition) {
             Some(now) => now.replicas.iter().copied().filter(|node| !now.adding.contains(node)).collect(),
             None => current.get(partition).cloned().unwrap_or_default(),
         };
-        let targets = wanted.replicas.get(partition).or_else(|| Some(&moving.get(partition)?.adding));
+        let targets = requested.replicas.get(partition).or_else(|| Some(&moving.get(partition)?.adding));
         let targets = targets.into_iter().flatten().copied().filter(|node| !sources.contains(node));
         let [leaders, followers] = lists.entry(&partition.0).or_default();
         for (list, nodes) in [(leaders, sources.clone()), (followers, targets.collect())] {
@@ -92,19 +92,19 @@ fn moves(
     (changes.collect(), brokers)
 }
 
-/// Lifts the throttles of every broker, and of the topics of the file.
-pub(super) async fn clear(cluster: &Cluster, wanted: &Wanted, out: &mut Out) -> Result<(), Failure> {
+/// Removes the throttles from all brokers and from the topics in the reassignment file.
+pub(super) async fn clear(cluster: &Cluster, requested: &Wanted, out: &mut Out) -> Result<(), Failure> {
     let delete = |keys: &[&str]| -> BTreeMap<String, ConfigChange> {
         keys.iter().map(|key| ((*key).to_owned(), ConfigChange::Delete)).collect()
     };
     let mut brokers = super::brokers(cluster).await?;
-    brokers.extend(wanted.replicas.values().flatten());
+    brokers.extend(requested.replicas.values().flatten());
     let ids: Vec<String> = brokers.iter().map(NodeId::to_string).collect();
     writeln!(out, "Clearing broker-level throttles on broker{} {}", plural(ids.len()), ids.join(","))?;
     let keys = [RATES[0], RATES[1], DIRS_RATE];
     apply(cluster, brokers.into_iter().map(|node| (ConfigResource::broker(node), delete(&keys))).collect())
         .await?;
-    let topics: BTreeSet<&str> = wanted.replicas.keys().map(|(topic, _)| &**topic).collect();
+    let topics: BTreeSet<&str> = requested.replicas.keys().map(|(topic, _)| &**topic).collect();
     let names: Vec<&str> = topics.iter().copied().collect();
     writeln!(out, "Clearing topic-level throttles on topic{} {}", plural(names.len()), names.join(","))?;
     apply(

@@ -1,5 +1,5 @@
-//! `--add-scram`: `SCRAM-SHA-256=[name=alice,password=secret]`, or with the salted password instead. Messages are those of Apache
-//! Kafka's `ScramParser`.
+//! Parses `--add-scram`, such as `SCRAM-SHA-256=[name=alice,password=secret]`. A salted password may be given instead of the
+//! password. The error messages are copied from Apache Kafka's `ScramParser`.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use milena_client::security::Mechanism;
 use milena_client::security::scram::{Hash, ITERATIONS_MIN};
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 
-/// The most hashing that a client is asked for.
+/// Maximum number of SCRAM iterations that a client has to compute.
 const ITERATIONS_MAX: u32 = 16_384;
 
-/// What the cluster keeps of a user's password.
+/// Parses an `--add-scram` argument into the credential record that the cluster stores.
 pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, String> {
     let (mechanism, rest) = argument
         .trim()
@@ -37,8 +37,8 @@ fn of_parts(
     mut parts: BTreeMap<&str, &str>,
 ) -> Result<UserScramCredentialRecord, String> {
     let name = parts.remove("name").ok_or("You must supply 'name' to add-scram")?;
-    let decode = |what: &str, text: &str| {
-        STANDARD.decode(text).map_err(|_| format!("Failed to decode given {what}: {text}"))
+    let decode = |field: &str, text: &str| {
+        STANDARD.decode(text).map_err(|_| format!("Failed to decode given {field}: {text}"))
     };
     let salt = parts.remove("salt").map(|text| decode("salt", text)).transpose()?;
     let iterations = match parts.remove("iterations") {

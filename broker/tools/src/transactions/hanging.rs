@@ -1,4 +1,4 @@
-//! Finds transactions that are open in a partition and that no coordinator has: nobody will end them.
+//! Finds hanging transactions: they are open in a partition but unknown to every coordinator, so they never end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +14,11 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::{Out, java, table};
 
-/// Minutes that a transaction may take, as brokers allow by default.
+/// The brokers' default maximum transaction timeout, in minutes.
 const TIMEOUT_MINUTES: i64 = 15;
 const MINUTE_MS: i64 = 60_000;
 
-/// A partition, and a producer with an open transaction in it.
+/// A partition and a producer with an open transaction in it.
 type Open = ((String, i32), ProducerState);
 
 pub(super) async fn find(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
@@ -66,7 +66,7 @@ pub(super) async fn find(options: &Options, cluster: &Cluster, out: &mut Out) ->
     table::print(titles, found.into_iter().map(row), out)
 }
 
-/// Where to look, and for what.
+/// The scope and the timeout of a search.
 struct Search<'a> {
     topic: Option<&'a str>,
     partition: Option<i32>,
@@ -75,7 +75,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Transactions that are open for longer than they may be.
+    /// Returns the transactions that are open for longer than the timeout.
     async fn open(&self, cluster: &Cluster) -> Result<Vec<Open>, ClientError> {
         let topics = match self.topic {
             Some(topic) => cluster.admin.describe_topics(&[topic.to_owned()]).await?,
@@ -86,12 +86,12 @@ impl Search<'_> {
             let topic = topic?;
             let mut replicas: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
             for partition in topic.partitions {
-                let asked = match self.broker {
+                let target = match self.broker {
                     Some(broker) => Some(broker).filter(|broker| partition.replicas.contains(broker)),
                     None => partition.leader,
                 };
-                let is_wanted = self.partition.is_none_or(|wanted| wanted == partition.index.0);
-                if let Some(node) = asked.filter(|_| is_wanted) {
+                let is_selected = self.partition.is_none_or(|requested| requested == partition.index.0);
+                if let Some(node) = target.filter(|_| is_selected) {
                     replicas.entry(node).or_default().push(partition.index.0);
                 }
             }
@@ -114,7 +114,7 @@ impl Search<'_> {
     }
 }
 
-/// Those that their coordinator does not have.
+/// Returns the open transactions that their coordinator does not know.
 async fn without_coordinator(cluster: &Cluster, open: Vec<Open>) -> Result<Vec<Open>, ClientError> {
     let producers: BTreeSet<i64> = open.iter().map(|(_, producer)| producer.producer_id).collect();
     if producers.is_empty() {

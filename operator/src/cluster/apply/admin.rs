@@ -1,4 +1,4 @@
-//! Carries out the steps that a cluster's growth asks for, over the Kafka protocol.
+//! Executes the steps of a scaling plan through the Kafka admin API.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use crate::cluster::observe::kafka::{ALL_REPLICAS, MIN_IN_SYNC_KEY, THROTTLED_KE
 use crate::cluster::plan::scale_up::Step;
 use crate::cluster::validate::ValidatedCluster;
 
-/// The key of the log directories that take no new partitions.
+/// The config key that lists the log directories that accept no new partitions.
 const CORDONED_KEY: &str = "cordoned.log.dirs";
 
-/// The keys of the bytes that a broker may spend a second on replicas that move.
+/// The config keys that limit a broker's reassignment traffic, in bytes per second.
 const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
-/// Yields what the cluster has against it; the next look plans anew.
+/// Executes `step`. Returns the error message if it fails; the next reconcile then plans again.
 pub(crate) async fn take(
     admin: &Admin,
     cluster: &ValidatedCluster,
@@ -26,47 +26,47 @@ pub(crate) async fn take(
     let step = step?;
     let outcome = match step {
         Step::AddVoter(voter) => {
-            tracing::info!(cluster = %cluster.key, node = %voter.id, "becomes a voter");
+            tracing::info!(cluster = %cluster.key, node = %voter.id, "adding voter");
             admin.add_raft_voter(cluster_id, voter).await
         }
         Step::RemoveVoter { id, directory } => {
-            tracing::info!(cluster = %cluster.key, node = %id, %directory, "votes no more");
+            tracing::info!(cluster = %cluster.key, node = %id, %directory, "removing voter");
             admin.remove_raft_voter(cluster_id, (*id, *directory)).await
         }
         Step::SetMinInSync(count) => {
-            tracing::info!(cluster = %cluster.key, count, "set min.insync.replicas of all brokers");
+            tracing::info!(cluster = %cluster.key, count, "setting min.insync.replicas on all brokers");
             let change = BTreeMap::from([(MIN_IN_SYNC_KEY.to_owned(), ConfigChange::Set(count.to_string()))]);
             let outcomes =
                 admin.incremental_alter_configs(&[(ConfigResource::all_brokers(), change)], false).await;
             outcomes.and_then(first_refusal)
         }
         Step::Unregister(id) => {
-            tracing::info!(cluster = %cluster.key, broker = %id, "has left, and is forgotten");
+            tracing::info!(cluster = %cluster.key, broker = %id, "unregistering removed broker");
             admin.unregister_broker(*id).await
         }
         Step::Cordon { brokers, on } => {
-            tracing::info!(cluster = %cluster.key, ?brokers, on, "cordon");
+            tracing::info!(cluster = %cluster.key, ?brokers, on, "changing the cordon state of brokers");
             cordon(admin, brokers, *on).await
         }
         Step::Unthrottle(topics) => {
-            tracing::info!(cluster = %cluster.key, ?topics, "no move is throttled any more");
+            tracing::info!(cluster = %cluster.key, ?topics, "removing replication throttles");
             set_throttled(admin, topics.iter().map(String::as_str), &ConfigChange::Delete).await
         }
         Step::Move(assignments) => {
-            tracing::info!(cluster = %cluster.key, partitions = assignments.len(), "move replicas");
+            tracing::info!(cluster = %cluster.key, partitions = assignments.len(), "reassigning partitions");
             let topics: BTreeSet<_> = assignments.keys().map(|(topic, _)| topic.as_str()).collect();
             match throttle(admin, cluster.move_rate, topics.into_iter()).await {
                 Ok(()) => admin.alter_reassignments(assignments).await.and_then(first_refusal),
-                refused => refused,
+                failed => failed,
             }
         }
     };
     let error = outcome.err()?;
-    tracing::warn!(cluster = %cluster.key, %error, "the cluster refused a step of its growth");
+    tracing::warn!(cluster = %cluster.key, %error, "scaling step failed");
     Some(error.to_string())
 }
 
-/// Limits what moves of these topics may take, before they begin.
+/// Sets the replication throttle for these topics before their reassignments start.
 async fn throttle(
     admin: &Admin,
     rate: Option<i64>,
@@ -93,7 +93,7 @@ fn first_refusal<K>(outcomes: PerItem<K, ()>) -> Result<(), ClientError> {
     outcomes.into_values().collect::<Result<(), Refused>>().map_err(ClientError::from)
 }
 
-/// Has brokers take no new partitions, or take them again.
+/// Cordons the brokers so that they receive no new partitions, or uncordons them if `on` is false.
 async fn cordon(admin: &Admin, brokers: &[NodeId], on: bool) -> Result<(), ClientError> {
     let change = if on { ConfigChange::Set("*".to_owned()) } else { ConfigChange::Delete };
     let change = BTreeMap::from([(CORDONED_KEY.to_owned(), change)]);

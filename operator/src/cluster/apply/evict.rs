@@ -1,4 +1,4 @@
-//! Goes on with a roll: pods are stopped through the Eviction API, so that rolls and node drains share one budget.
+//! Evicts pods during a rolling restart. Using the Eviction API makes restarts and node drains share one PodDisruptionBudget.
 
 use std::time::Duration;
 
@@ -18,17 +18,17 @@ use crate::operator::Operator;
 use crate::queue::Again;
 use crate::report::told;
 
-/// How soon an eviction that the budget forbade is tried again.
+/// Delay before retrying an eviction that the PodDisruptionBudget blocked.
 const EVICTION_RETRY: Duration = Duration::from_secs(5);
-/// How long an eviction is waited for: the client asks again by itself where a budget forbids it, while the pass that
-/// would raise the budget waits.
+/// Timeout of an eviction request. The client retries by itself when the budget blocks an eviction, which would delay the
+/// reconcile that raises the budget.
 const EVICTION_PATIENCE: Duration = Duration::from_secs(3);
-/// An API server answers so when a budget forbids an eviction.
+/// The status that the API server returns when a PodDisruptionBudget blocks an eviction.
 const TOO_MANY_REQUESTS: u16 = 429;
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
 
-/// Why a pod could not be evicted, beside a budget that forbids it.
+/// An eviction that failed for a reason other than the PodDisruptionBudget.
 #[derive(Debug, Error)]
 #[error("evict {pod}: {}", told(source))]
 pub(crate) struct EvictionError {
@@ -36,7 +36,7 @@ pub(crate) struct EvictionError {
     source: Box<kube::Error>,
 }
 
-/// Evicts the pods whose turn it is. After a change of the StatefulSet the next event comes from it.
+/// Evicts the next pods of the rolling restart. If the StatefulSet has just changed, waits for its watch event instead.
 pub(crate) async fn roll_on(
     operator: &Operator,
     key: &ClusterKey,
@@ -49,7 +49,7 @@ pub(crate) async fn roll_on(
     }
     let Roll::Stop { pods } = &roll else { return Ok((roll, Again::Never)) };
     if !observed.lets_go(key, pods) {
-        let message = format!("the disruption budget has yet to let go of {}", pods.join(", "));
+        let message = format!("the disruption budget does not yet allow evicting {}", pods.join(", "));
         return Ok((roll::rolling(message), Again::After(LOOK_AGAIN_MIN)));
     }
     let api: Api<Pod> = Api::namespaced(operator.client.clone(), &key.namespace);
@@ -59,11 +59,11 @@ pub(crate) async fn roll_on(
         let evicted = tokio::time::timeout(EVICTION_PATIENCE, evicted).await;
         let Ok(evicted) = evicted else { return Ok((forbidden(pod), Again::After(LOOK_AGAIN))) };
         match evicted {
-            Ok(_) => tracing::info!(cluster = %key, pod, "evicted to bring in the changed spec"),
+            Ok(_) => tracing::info!(cluster = %key, pod, "evicted pod to apply the changed spec"),
             Err(kube::Error::Api(status)) if status.code == TOO_MANY_REQUESTS => {
                 return Ok((forbidden(pod), Again::After(EVICTION_RETRY)));
             }
-            // It went already; another one may have come under its name.
+            // The pod is already gone. A new pod with the same name may have replaced it.
             Err(kube::Error::Api(status)) if [NOT_FOUND, CONFLICT].contains(&status.code) => {}
             Err(source) => {
                 return Err(EvictionError { pod: pod.clone(), source: Box::new(source) });
@@ -73,7 +73,7 @@ pub(crate) async fn roll_on(
     Ok((roll, Again::Never))
 }
 
-/// The eviction of the pod `name` that was observed, and of none that has come in its place since.
+/// Builds an eviction for the observed pod `name`. The UID precondition prevents evicting a pod that has replaced it.
 fn eviction(observed: &ObservedCluster, name: &str) -> Eviction {
     let pod = observed.pods.values().find(|pod| pod.name_any() == name);
     let preconditions = Preconditions { uid: pod.and_then(|pod| pod.uid()), ..Preconditions::default() };
@@ -87,7 +87,7 @@ fn eviction(observed: &ObservedCluster, name: &str) -> Eviction {
 }
 
 fn forbidden(pod: &str) -> Roll {
-    roll::rolling(format!("the disruption budget does not let {pod} stop yet"))
+    roll::rolling(format!("the disruption budget does not yet allow evicting {pod}"))
 }
 
 #[cfg(test)]

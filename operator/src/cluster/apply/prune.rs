@@ -1,6 +1,6 @@
-//! Objects that the spec no longer asks for: Services of a listener that clients outside shall not reach any more or of a broker
-//! that left, requests to cert-manager and Gateways, and all of the controllers once brokers vote in their place. A load balancer
-//! would go on letting clients in.
+//! Deletes objects that the spec no longer needs: the Services of a removed external listener or a removed broker, cert-manager
+//! Certificates, Gateway routes, and all objects of dedicated controllers once brokers have replaced them as voters. A leftover
+//! load balancer would keep accepting clients.
 
 use std::collections::HashSet;
 
@@ -15,33 +15,33 @@ use crate::names::Role;
 use crate::operator::Operator;
 use crate::report::told;
 
-/// An object by kind and name, and its UID.
+/// The kind, name and UID of an object to delete.
 type Leftover = (Kind, String, Option<String>);
 
-/// Deletes the cluster's own objects that are not in `plan`. What fails is tried again with the next pass.
+/// Deletes the objects that the cluster owns and that are not in `plan`. Failures are retried in the next reconcile.
 pub(crate) async fn remove(
     operator: &Operator,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     plan: &[Manifest],
 ) {
-    let wanted: HashSet<_> = plan.iter().map(|it| (it.kind, it.name.as_str())).collect();
-    let is_left = |service: &Service| {
+    let desired: HashSet<_> = plan.iter().map(|it| (it.kind, it.name.as_str())).collect();
+    let is_unused = |service: &Service| {
         let owners = service.owner_references().iter();
         let is_own = owners.into_iter().any(|it| it.controller == Some(true) && it.uid == cluster.uid);
         is_own
             && service.metadata.deletion_timestamp.is_none()
-            && !wanted.contains(&(Kind::Service, service.name_any().as_str()))
+            && !desired.contains(&(Kind::Service, service.name_any().as_str()))
     };
-    let services = operator.caches.services.filter(is_left).into_iter();
+    let services = operator.caches.services.filter(is_unused).into_iter();
     let services = services.map(|service| (Kind::Service, service.name_any(), service.uid()));
-    let asked = [Kind::Certificate, Kind::TLSRoute, Kind::HTTPRoute];
-    let asked = observed
+    let uncached = [Kind::Certificate, Kind::TLSRoute, Kind::HTTPRoute];
+    let uncached = observed
         .objects
         .keys()
-        .filter(|(kind, name)| asked.contains(kind) && !wanted.contains(&(*kind, name)));
-    let asked = asked.filter_map(|(kind, name)| own(cluster, observed, (*kind, name.clone())));
-    for (kind, name, uid) in services.chain(controllers(cluster, observed)).chain(asked) {
+        .filter(|(kind, name)| uncached.contains(kind) && !desired.contains(&(*kind, name)));
+    let uncached = uncached.filter_map(|(kind, name)| own(cluster, observed, (*kind, name.clone())));
+    for (kind, name, uid) in services.chain(controllers(cluster, observed)).chain(uncached) {
         let resource = kind.resource();
         let api: Api<DynamicObject> =
             Api::namespaced_with(operator.client.clone(), &cluster.key.namespace, &resource);
@@ -49,16 +49,16 @@ pub(crate) async fn remove(
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         match api.delete(&name, &params).await {
             Ok(_) => {
-                tracing::info!(cluster = %cluster.key, ?kind, name, "deleted, as nothing asks for it any more")
+                tracing::info!(cluster = %cluster.key, ?kind, name, "deleted unused object")
             }
             Err(error) => {
-                tracing::warn!(cluster = %cluster.key, ?kind, name, error = told(&error), "was not deleted, and is tried again");
+                tracing::warn!(cluster = %cluster.key, ?kind, name, error = told(&error), "cannot delete unused object; will retry");
             }
         }
     }
 }
 
-/// What is left of dedicated controllers that vote no more.
+/// Returns the remaining objects of dedicated controllers, if the cluster no longer has any.
 fn controllers(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<Leftover> {
     if cluster.replicas(Role::Controller) > 0 {
         return Vec::new();
@@ -68,10 +68,10 @@ fn controllers(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<Le
     kinds.into_iter().filter_map(|kind| own(cluster, observed, (kind, name.clone()))).collect()
 }
 
-/// An object that there is, if it is the cluster's own and not on its way out.
+/// Returns an observed object if the cluster owns it and it is not already being deleted.
 fn own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: (Kind, String)) -> Option<Leftover> {
     let metadata = &observed.objects.get(&object)?["metadata"];
     let is_own = metadata["ownerReferences"].as_array()?.iter().any(|it| it["uid"] == cluster.uid.as_str());
-    let is_left = is_own && metadata["deletionTimestamp"].is_null();
-    is_left.then(|| (object.0, object.1, metadata["uid"].as_str().map(str::to_owned)))
+    let is_deletable = is_own && metadata["deletionTimestamp"].is_null();
+    is_deletable.then(|| (object.0, object.1, metadata["uid"].as_str().map(str::to_owned)))
 }

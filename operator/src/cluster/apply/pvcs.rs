@@ -1,4 +1,4 @@
-//! The claims of the volumes, which may outlive the cluster.
+//! Manages the cluster's PVCs, which can outlive the cluster.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -17,9 +17,9 @@ use crate::names::{ClusterKey, INSTANCE_LABEL, Role};
 use crate::quantity;
 use crate::report::told;
 
-/// Keeps the volumes of a cluster whose spec is refused where the spec says so: the cluster may be deleted before the rest of
-/// it is corrected. Never the other way round: nothing of a refused spec lets volumes go. The next spec that is applied takes
-/// the field back.
+/// Applies `deleteClaims: false` even though the spec is rejected, because the cluster may be deleted before the spec is
+/// corrected. A rejected spec never has the opposite effect of allowing PVC deletion. The next valid spec takes over the field
+/// again.
 pub(crate) async fn keep(
     client: &Client,
     cluster: &KafkaCluster,
@@ -38,12 +38,12 @@ pub(crate) async fn keep(
             name: name.clone(),
             source: Box::new(source),
         })?;
-        tracing::info!(cluster = cluster.name_any(), name, "keeps its volumes");
+        tracing::info!(cluster = cluster.name_any(), name, "set the PVC retention policy to Retain");
     }
     Ok(())
 }
 
-/// Has the claims be what the spec and other tools need. Says why a volume does not grow.
+/// Updates the labels, annotations and sizes of the PVCs. Returns the reason if a volume cannot be expanded.
 pub(crate) async fn tend(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -54,64 +54,65 @@ pub(crate) async fn tend(
     grow(client, cluster, observed).await
 }
 
-/// Takes the label of Argo CD's applications from claims that have it: Argo CD deletes such a claim once no cluster owns it.
-/// What fails is tried again with the next pass.
+/// Removes Argo CD's application label from the PVCs, because Argo CD deletes a labelled PVC once no cluster owns it. Failures
+/// are retried in the next reconcile.
 async fn untrack(client: &Client, key: &ClusterKey, observed: &ObservedCluster) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
     let patch = json!({"metadata": {"labels": {INSTANCE_LABEL: null}}});
-    for claim in observed.claims.values().filter(|claim| claim.labels().contains_key(INSTANCE_LABEL)) {
-        let name = claim.name_any();
+    for pvc in observed.claims.values().filter(|pvc| pvc.labels().contains_key(INSTANCE_LABEL)) {
+        let name = pvc.name_any();
         match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Ok(_) => tracing::info!(cluster = %key, name, "is no part of an application of Argo CD any more"),
-            Err(error) => tracing::warn!(cluster = %key, name, %error, "the claim keeps its label"),
+            Ok(_) => tracing::info!(cluster = %key, name, "removed the Argo CD label from PVC"),
+            Err(error) => tracing::warn!(cluster = %key, name, %error, "cannot remove the Argo CD label from PVC"),
         }
     }
 }
 
-/// Gives the claims the annotations of the spec: a template of claims cannot change. What fails is tried again with the next pass.
+/// Adds the spec's annotations directly to the PVCs, because a PVC template is immutable. Failures are retried in the next
+/// reconcile.
 async fn annotate(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for (((role, _), _), claim) in &observed.claims {
-        let wanted = &cluster.storage_of(*role).annotations;
-        if wanted.iter().all(|(name, value)| claim.annotations().get(name) == Some(value)) {
+    for (((role, _), _), pvc) in &observed.claims {
+        let desired = &cluster.storage_of(*role).annotations;
+        if desired.iter().all(|(name, value)| pvc.annotations().get(name) == Some(value)) {
             continue;
         }
-        let name = claim.name_any();
-        let patch = json!({"metadata": {"annotations": wanted}});
+        let name = pvc.name_any();
+        let patch = json!({"metadata": {"annotations": desired}});
         if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "the claim keeps its annotations");
+            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot annotate PVC");
         }
     }
 }
 
-/// Lets the volumes grow to what the spec asks for; those that somebody made larger stay so. Says why one cannot.
+/// Expands the PVCs to the size in the spec. Larger PVCs are left unchanged. Returns the first error, if any.
 async fn grow(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let mut obstacle = None;
-    for (((role, _), _), claim) in &observed.claims {
-        let wanted = &cluster.storage_of(*role).size;
-        if !is_smaller(claim, wanted) {
+    let mut first_error = None;
+    for (((role, _), _), pvc) in &observed.claims {
+        let desired = &cluster.storage_of(*role).size;
+        if !is_smaller(pvc, desired) {
             continue;
         }
-        let name = claim.name_any();
-        let patch = json!({"spec": {"resources": {"requests": {"storage": wanted}}}});
+        let name = pvc.name_any();
+        let patch = json!({"spec": {"resources": {"requests": {"storage": desired}}}});
         match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Ok(_) => tracing::info!(cluster = %cluster.key, name, size = wanted, "the volume grows"),
-            Err(error) => drop(obstacle.get_or_insert(told(&error))),
+            Ok(_) => tracing::info!(cluster = %cluster.key, name, size = desired, "expanding PVC"),
+            Err(error) => drop(first_error.get_or_insert(told(&error))),
         }
     }
-    obstacle
+    first_error
 }
 
-/// Whether the volume is there and has less than `wanted`. Kubernetes changes no claim that has none yet.
-fn is_smaller(claim: &PersistentVolumeClaim, wanted: &str) -> bool {
-    let is_bound = claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
-    let has = size_of(claim).and_then(quantity::bytes);
-    is_bound && has.zip(quantity::bytes(wanted)).is_some_and(|(has, wants)| has < wants)
+/// Returns true if the PVC is bound and smaller than `desired`. Kubernetes cannot resize an unbound PVC.
+fn is_smaller(pvc: &PersistentVolumeClaim, desired: &str) -> bool {
+    let is_bound = pvc.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
+    let has = size_of(pvc).and_then(quantity::bytes);
+    is_bound && has.zip(quantity::bytes(desired)).is_some_and(|(has, wants)| has < wants)
 }
 
-/// Deletes the claims of nodes that have left: those of brokers where the spec lets volumes go; those of controllers always, which
-/// hold no records, and whose old metadata log must never vote again.
+/// Deletes the PVCs of removed nodes. Broker PVCs are deleted only if the spec allows it. Controller PVCs are always deleted:
+/// they hold no user records, and a stale metadata log must never vote again.
 pub(crate) async fn discard(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -119,21 +120,21 @@ pub(crate) async fn discard(
     view: &ClusterView,
 ) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for (((role, id), _), claim) in &observed.claims {
-        let may_go = *role == Role::Controller || cluster.delete_claims;
-        let is_left = may_go && claim.metadata.deletion_timestamp.is_none();
-        if !is_left || !has_left((*role, *id), cluster, observed, view) {
+    for (((role, id), _), pvc) in &observed.claims {
+        let may_delete = *role == Role::Controller || cluster.delete_claims;
+        let is_deletable = may_delete && pvc.metadata.deletion_timestamp.is_none();
+        if !is_deletable || !has_left((*role, *id), cluster, observed, view) {
             continue;
         }
-        let name = claim.name_any();
+        let name = pvc.name_any();
         match api.delete(&name, &DeleteParams::default()).await {
-            Ok(_) => tracing::info!(cluster = %cluster.key, name, "deleted with its node"),
-            Err(error) => tracing::warn!(cluster = %cluster.key, name, %error, "the claim stays"),
+            Ok(_) => tracing::info!(cluster = %cluster.key, name, "deleted the PVC of a removed node"),
+            Err(error) => tracing::warn!(cluster = %cluster.key, name, %error, "cannot delete PVC"),
         }
     }
 }
 
-/// Whether a node is gone for good, and the cluster has nothing on it.
+/// Returns true if the node is permanently removed and the cluster has no replicas on it.
 fn has_left(
     (role, id): (Role, i32),
     cluster: &ValidatedCluster,
@@ -147,7 +148,7 @@ fn has_left(
     observed.replicas(role) == cluster.replicas(role) && is_beyond && !view.knows(node) && !has_replicas()
 }
 
-/// Whether the volumes of `set`, which is the cluster's own, would go with it.
+/// Returns true if the cluster owns `set` and deleting `set` would also delete its PVCs.
 fn lets_go(cluster: &KafkaCluster, set: &StatefulSet) -> bool {
     let is_own = set.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref());
     let spec = set.spec.as_ref();

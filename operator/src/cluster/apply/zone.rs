@@ -1,7 +1,7 @@
-//! The zone of a pod, copied from its node where Kubernetes does not do that itself (before version 1.35).
+//! Copies the zone label from a node to its pods. Kubernetes does this itself since version 1.35.
 //!
-//! A broker reads its rack from the label when its process starts. It starts later than the label is there, as a rule:
-//! volume, network and image come in between. A broker that was faster gets its rack with its next start.
+//! A broker reads its rack from the label when its process starts. The label is usually set by then, because the volume, network
+//! and image must be prepared first. A broker that starts earlier gets its rack at its next restart.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Patch, PatchParams};
@@ -11,26 +11,26 @@ use serde_json::json;
 use crate::cluster::observe::ObservedCluster;
 use crate::names::{ClusterKey, ZONE_LABEL};
 
-/// The version of Kubernetes (1.x) that gives pods the labels of their node's place.
+/// The first minor version of Kubernetes 1.x that copies a node's topology labels to its pods.
 const LABELLED_SINCE: u32 = 35;
 
-/// Whether the API server is too old to label pods.
+/// Returns true if the API server is too old to label pods with their zone.
 pub(crate) async fn is_copied(client: &Client) -> Result<bool, kube::Error> {
     let version = client.apiserver_version().await?;
     Ok(is_older(&version.major, &version.minor))
 }
 
-/// Providers write minor versions such as `34+`.
+/// Compares a version with `LABELLED_SINCE`. Cloud providers report minor versions such as `34+`.
 fn is_older(major: &str, minor: &str) -> bool {
     let digits: String = minor.chars().take_while(char::is_ascii_digit).collect();
     major == "1" && digits.parse().is_ok_and(|minor: u32| minor < LABELLED_SINCE)
 }
 
-/// Labels the pods that have a node and no zone. What fails is tried again with the next pass.
+/// Labels the scheduled pods that have no zone label. Failures are retried in the next reconcile.
 pub(crate) async fn copy(client: &Client, key: &ClusterKey, observed: &ObservedCluster) {
     for (pod, node) in observed.pods.values().filter_map(|pod| unlabelled(pod)) {
         if let Err(error) = label(client, key, &pod, &node).await {
-            tracing::warn!(cluster = %key, pod, node, %error, "the zone of the node was not copied");
+            tracing::warn!(cluster = %key, pod, node, %error, "cannot copy the node's zone label to the pod");
         }
     }
 }
@@ -47,7 +47,7 @@ async fn label(client: &Client, key: &ClusterKey, pod: &str, node: &str) -> Resu
     let patch = json!({"metadata": {"labels": {ZONE_LABEL: zone}}});
     let pods = Api::<Pod>::namespaced(client.clone(), &key.namespace);
     pods.patch(pod, &PatchParams::default(), &Patch::Merge(patch)).await?;
-    tracing::info!(cluster = %key, pod, zone, "labelled with the zone of its node");
+    tracing::info!(cluster = %key, pod, zone, "labelled pod with the zone of its node");
     Ok(())
 }
 

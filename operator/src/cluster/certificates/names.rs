@@ -1,4 +1,5 @@
-//! The names in the certificate that the nodes of a role share: all by which anybody reaches one of them. Pure.
+//! Computes the subject alternative names of the certificate that all nodes of a role share. They cover every name under which
+//! one of those nodes is reached. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +7,10 @@ use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 
-/// Brokers that have their names in the certificate; of more, one name stands for all Services of the namespace. Clients in Java
-/// read no more than 32 KiB of a certificate.
+/// Maximum number of brokers that are listed by name in the certificate. Above it, one wildcard covers all Services of the
+/// namespace. Java clients read at most 32 KiB of a certificate.
 const NAMED_MAX: i32 = 200;
-/// The domain of most Kubernetes clusters.
+/// The default DNS domain of Kubernetes clusters.
 const DOMAIN: &str = "cluster.local";
 
 pub(crate) fn of_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addresses) -> Vec<String> {
@@ -17,7 +18,7 @@ pub(crate) fn of_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addres
     let peers = key.service_host(&key.headless_service(role));
     let mut names = BTreeSet::from([format!("*.{peers}"), format!("*.{peers}.{DOMAIN}")]);
     let quorum = cluster.quorum_nodes().filter(|(of, _)| *of == role);
-    // Names of pods are covered already.
+    // The wildcards above already cover the pod names.
     names.extend(
         quorum.filter(|_| !cluster.layout.is_first).map(|(role, id)| cluster.controller_host(role, id)),
     );
@@ -30,7 +31,7 @@ pub(crate) fn of_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addres
     names.into_iter().collect()
 }
 
-/// Those by which clients reach one listener.
+/// Returns the names under which clients reach one listener.
 pub(crate) fn of_listener(cluster: &ValidatedCluster, name: &str, addresses: &Addresses) -> Vec<String> {
     let listener = cluster.listeners.iter().find(|listener| listener.name == name);
     let Some(listener) = listener else { return Vec::new() };

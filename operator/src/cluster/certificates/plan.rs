@@ -1,16 +1,17 @@
-//! Which certificates a cluster needs, and when new ones take their place. No client, no clock; keys are random.
+//! Plans which certificates a cluster needs and when to replace them. This module uses no client or clock, but generates random
+//! keys.
 //!
-//! The Secrets themselves say how far a change of the authority has come. Each step waits until every pod has loaded what the
-//! one before brought:
+//! The progress of a CA rotation is stored in the Secrets. Each step waits until every pod has loaded the result of the previous
+//! step:
 //!
-//! | step | signs | trusted |
+//! | step | signing CA | trusted CAs |
 //! |---|---|---|
-//! | another authority is announced | the present one | both |
-//! | it takes over | the new one | both |
-//! | the former one is forgotten | the new one | the new one |
+//! | the new CA is added | old | both |
+//! | the new CA starts signing | new | both |
+//! | the old CA is removed | new | new |
 //!
-//! While both are trusted, nodes also show the new authority as the former one endorses it: clients that trust the former one
-//! alone go on.
+//! While both CAs are trusted, nodes also present the new CA cross-signed by the old one. Clients that trust only the old CA
+//! therefore keep working.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,110 +31,111 @@ pub(crate) const CERTIFICATE: &str = "tls.crt";
 pub(crate) const KEY: &str = "tls.key";
 pub(crate) const AUTHORITY: &str = "ca.crt";
 pub(crate) const AUTHORITY_KEY: &str = "ca.key";
-/// The authority that comes next: trusted, but it signs nothing yet.
+/// The next CA, which is already trusted but does not sign yet.
 const NEXT: &str = "next.crt";
 const NEXT_KEY: &str = "next.key";
-/// Authorities that signed before, and until when they are trusted.
+/// The previous CAs. `FORMER_UNTIL` holds the time until which they are trusted.
 const FORMER: &str = "former.crt";
 const FORMER_UNTIL: &str = "former-until";
-/// The present authority as the former one endorses it, that one as the one before, and so on.
+/// A chain of cross-signed CAs: the current CA signed by the previous one, that one signed by its predecessor, and so on.
 const ENDORSED: &str = "endorsed.crt";
-/// What the spec said when the newest authority was made.
+/// The CA generation in the spec when the newest CA was created.
 const GENERATION: &str = "generation";
 
-/// For how long certificates of nodes are valid. They are replaced after two thirds of it.
+/// Validity of node certificates. They are renewed after two thirds of this time.
 const NODE_DAYS: u32 = 365;
-/// Former authorities that are trusted at a time.
+/// Maximum number of previous CAs that are trusted at the same time.
 const FORMER_MAX: usize = 8;
-/// The shortest time for which a former authority is trusted: users get new certificates meanwhile.
+/// Minimum time for which a previous CA stays trusted, so that users can get new certificates.
 const OVERLAP_MIN: SignedDuration = SignedDuration::from_secs(15);
 const END: &str = "-----END CERTIFICATE-----\n";
 
-/// What a cluster asks for.
+/// The certificates that a cluster needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Wanted<'a> {
     pub(crate) key: &'a ClusterKey,
     pub(crate) authority: &'a ClusterCa,
-    /// The names of the nodes of each role; none where they stay what they are.
+    /// The subject alternative names for each role. `None` keeps the current names.
     pub(crate) pools: BTreeMap<Role, Option<Vec<String>>>,
-    /// Authorities of certificates from elsewhere, for the clients. When absent, they stay what they are.
+    /// CA certificates of externally provided certificates, which clients must trust. `None` keeps the current ones.
     pub(crate) others: Option<&'a str>,
-    /// The listeners that have such certificates, as the brokers call them.
+    /// The listeners with externally provided certificates, by their name in the broker config.
     pub(crate) other_listeners: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Planned {
-    /// As they shall be.
+    /// The desired contents of the Secrets.
     pub(crate) secrets: Secrets,
     /// When each certificate expires, by Secret.
     pub(crate) expiries: BTreeMap<String, Timestamp>,
-    /// What the next step waits for.
+    /// The condition that the next rotation step is waiting for.
     pub(crate) waits_for: Option<String>,
-    /// When something is due next.
+    /// The time at which the next renewal or rotation step is due.
     pub(crate) next_at: Timestamp,
 }
 
-/// `reports` is what the pods have loaded; absent where they were not asked, which takes no step that depends on it.
+/// Plans the Secrets. `reports` lists the certificates that the pods have loaded. If it is `None`, steps that depend on the pods
+/// are not taken.
 pub(crate) fn plan(
-    wanted: &Wanted<'_>,
+    desired: &Wanted<'_>,
     present: &Secrets,
     reports: Option<&Reports>,
     now: Timestamp,
 ) -> Result<Planned, AuthorityError> {
-    let key = wanted.key;
+    let key = desired.key;
     let files = |name: &String| present.get(name).cloned().unwrap_or_default();
     let name = key.authority_secret();
-    let former = wanted.pools.keys().filter_map(|role| present.get(&key.pods(*role))?.get(AUTHORITY));
-    let mut authorities = match present.get(&name) {
+    let former = desired.pools.keys().filter_map(|role| present.get(&key.pods(*role))?.get(AUTHORITY));
+    let mut ca_bundle = match present.get(&name) {
         Some(files) => Authorities::read(files)?,
-        None => Authorities::new(wanted, former.max().cloned().unwrap_or_default(), now)?,
+        None => Authorities::new(desired, former.max().cloned().unwrap_or_default(), now)?,
     };
-    let others = match wanted.others {
+    let others = match desired.others {
         Some(others) => others.to_owned(),
-        None => others(&files(&key.trust_secret()), &authorities.trusted()),
+        None => others(&files(&key.trust_secret()), &ca_bundle.trusted()),
     };
-    let shown = wanted
+    let node_certificates = desired
         .pools
         .keys()
         .filter_map(|role| Certificate::read(present.get(&key.pods(*role))?.get(CERTIFICATE)?));
-    let shown: Vec<_> = shown.collect();
-    let mut waits_for = authorities.go_on(wanted, (&shown, reports), now)?;
+    let node_certificates: Vec<_> = node_certificates.collect();
+    let mut waits_for = ca_bundle.go_on(desired, (&node_certificates, reports), now)?;
     let mut secrets = Secrets::new();
-    let mut expiries = BTreeMap::from([(name.clone(), authorities.signing.not_after())]);
-    let due_at = authorities.due_at(wanted.authority);
-    let mut next_at = authorities.former_until.map_or(due_at, |until| until.min(due_at));
-    for (role, names) in &wanted.pools {
+    let mut expiries = BTreeMap::from([(name.clone(), ca_bundle.signing.not_after())]);
+    let due_at = ca_bundle.due_at(desired.authority);
+    let mut next_at = ca_bundle.former_until.map_or(due_at, |until| until.min(due_at));
+    for (role, names) in &desired.pools {
         let (name, former) = (key.pods(*role), files(&key.pods(*role)));
-        let pool = pool(&authorities, (key, names.as_deref()), &former, reports, now)?;
+        let pool = pool(&ca_bundle, (key, names.as_deref()), &former, reports, now)?;
         waits_for = waits_for.or(pool.waits_for);
         next_at = next_at.min(pool.renewal_at);
         expiries.insert(name.clone(), pool.not_after);
         secrets.insert(name, pool.files);
     }
-    secrets.insert(name, authorities.files());
-    let trusted = authorities.trusted() + &others;
+    secrets.insert(name, ca_bundle.files());
+    let trusted = ca_bundle.trusted() + &others;
     secrets.insert(key.trust_secret(), [(AUTHORITY.to_owned(), trusted)].into());
     Ok(Planned { secrets, expiries, waits_for, next_at })
 }
 
-/// What clients trust beside the cluster's own authorities.
+/// Returns the certificates in the trust Secret that are not the cluster's own CAs.
 fn others(present: &Files, own: &str) -> String {
     let present = present.get(AUTHORITY).map(String::as_str).unwrap_or_default();
     present.split_inclusive(END).filter(|certificate| !own.contains(certificate)).collect()
 }
 
-/// Everything that is trusted, by the Secret of the authority.
+/// Returns all trusted CA certificates from the files of the CA Secret.
 pub(crate) fn trusted(files: &Files) -> String {
     [AUTHORITY, NEXT, FORMER].iter().filter_map(|name| files.get(*name).map(String::as_str)).collect()
 }
 
-/// What the Secret of the authority holds.
+/// The contents of the CA Secret.
 #[derive(Debug)]
 struct Authorities {
     signing: Authority,
     next: Option<Authority>,
-    /// Certificates in PEM.
+    /// The previous CA certificates, in PEM.
     former: String,
     former_until: Option<Timestamp>,
     endorsed: String,
@@ -141,16 +143,16 @@ struct Authorities {
 }
 
 impl Authorities {
-    /// `former` is what the nodes trust already, where the Secret is lost.
-    fn new(wanted: &Wanted<'_>, former: String, now: Timestamp) -> Result<Self, AuthorityError> {
-        let former_until = (!former.is_empty()).then(|| overlap(wanted.authority, now));
+    /// Creates a new CA. If the CA Secret was lost, `former` holds the CAs that the nodes already trust.
+    fn new(desired: &Wanted<'_>, former: String, now: Timestamp) -> Result<Self, AuthorityError> {
+        let former_until = (!former.is_empty()).then(|| overlap(desired.authority, now));
         Ok(Self {
-            signing: authority(wanted, now)?,
+            signing: authority(desired, now)?,
             next: None,
             former,
             former_until,
             endorsed: String::new(),
-            generation: wanted.authority.generation,
+            generation: desired.authority.generation,
         })
     }
 
@@ -187,11 +189,11 @@ impl Authorities {
         trusted(&self.files())
     }
 
-    /// Takes the next step of a change, if it is due and may be taken. Says what it waits for. `nodes` are the certificates of the
-    /// nodes.
+    /// Takes the next step of a CA rotation if it is due and safe. Returns the condition that the rotation is waiting for.
+    /// `nodes` holds the current node certificates.
     fn go_on(
         &mut self,
-        wanted: &Wanted<'_>,
+        desired: &Wanted<'_>,
         (nodes, reports): (&[Certificate], Option<&Reports>),
         now: Timestamp,
     ) -> Result<Option<String>, AuthorityError> {
@@ -199,24 +201,24 @@ impl Authorities {
             let fingerprint = next.fingerprint();
             if let Some(pods) = reports::lacking(reports, |report| report.trusted.contains(&fingerprint)) {
                 self.next = Some(next);
-                return Ok(Some(format!("{pods} to trust the next authority")));
+                return Ok(Some(format!("{pods} to trust the next CA")));
             }
-            self.give_way(next, wanted.authority, now)?;
+            self.give_way(next, desired.authority, now)?;
         } else if self.former_until.is_some_and(|until| until <= now) {
-            let is_new = |shown: &String| {
-                nodes.iter().any(|node| node.fingerprint == *shown && node.is_of(&self.signing))
+            let is_new = |fingerprint_in_use: &String| {
+                nodes.iter().any(|node| node.fingerprint == *fingerprint_in_use && node.is_of(&self.signing))
             };
             if let Some(pods) = reports::lacking(reports, |report| report.shown.iter().all(is_new)) {
-                return Ok(Some(format!("{pods} to show a certificate of the new authority")));
+                return Ok(Some(format!("{pods} to present a certificate signed by the new CA")));
             }
             (self.former, self.former_until, self.endorsed) = (String::new(), None, String::new());
         }
-        if now < self.due_at(wanted.authority) && wanted.authority.generation <= self.generation {
+        if now < self.due_at(desired.authority) && desired.authority.generation <= self.generation {
             return Ok(None);
         }
-        self.next = Some(authority(wanted, now)?);
-        self.generation = wanted.authority.generation.max(self.generation);
-        Ok(Some("all pods to trust the next authority".to_owned()))
+        self.next = Some(authority(desired, now)?);
+        self.generation = desired.authority.generation.max(self.generation);
+        Ok(Some("all pods to trust the next CA".to_owned()))
     }
 
     fn give_way(
@@ -225,8 +227,8 @@ impl Authorities {
         policy: &ClusterCa,
         now: Timestamp,
     ) -> Result<(), AuthorityError> {
-        let endorsed = [self.signing.endorse(&next)?.as_str(), &self.endorsed].concat();
-        self.endorsed = endorsed.split_inclusive(END).take(FORMER_MAX).collect();
+        let cross_signed = [self.signing.endorse(&next)?.as_str(), &self.endorsed].concat();
+        self.endorsed = cross_signed.split_inclusive(END).take(FORMER_MAX).collect();
         let former = [self.signing.certificate(), &self.former].concat();
         self.former = former.split_inclusive(END).take(FORMER_MAX).collect();
         self.former_until = Some(overlap(policy, now));
@@ -234,28 +236,28 @@ impl Authorities {
         Ok(())
     }
 
-    /// When another authority has to come. One that is valid for a short time lives half of it at least.
+    /// Returns the time at which the CA must be renewed. A short-lived CA is kept for at least half of its validity.
     fn due_at(&self, policy: &ClusterCa) -> Timestamp {
         let end = self.signing.not_after();
-        let begin = Certificate::read(self.signing.certificate()).map_or(end, |known| known.not_before);
+        let begin = Certificate::read(self.signing.certificate()).map_or(end, |parsed| parsed.not_before);
         let early = SignedDuration::from_hours(24 * i64::from(policy.renewal_days));
         end - early.min(begin.duration_until(end) / 2)
     }
 }
 
-fn authority(wanted: &Wanted<'_>, now: Timestamp) -> Result<Authority, AuthorityError> {
-    // Authorities are told apart by their names.
+fn authority(desired: &Wanted<'_>, now: Timestamp) -> Result<Authority, AuthorityError> {
+    // The timestamp gives each CA a distinct name.
     let since = Timestamp::from_second(now.as_second()).unwrap_or(now);
-    Authority::new(&format!("{} {since}", wanted.key.name), now, wanted.authority.validity_days)
+    Authority::new(&format!("{} {since}", desired.key.name), now, desired.authority.validity_days)
 }
 
-/// Until when a former authority is trusted.
+/// Returns the time until which a previous CA stays trusted.
 fn overlap(policy: &ClusterCa, now: Timestamp) -> Timestamp {
     let days = policy.overlap_days.unwrap_or(policy.renewal_days);
     now.saturating_add(SignedDuration::from_hours(24 * i64::from(days)).max(OVERLAP_MIN)).unwrap_or(now)
 }
 
-/// What the nodes of a role have.
+/// The planned certificate Secret for the nodes of one role.
 struct Pool {
     files: Files,
     not_after: Timestamp,
@@ -263,50 +265,50 @@ struct Pool {
     waits_for: Option<String>,
 }
 
-/// The certificate of the nodes of a role: the one that they have, or a new one where that is due. A node shows no certificate that
-/// others do not trust yet.
+/// Plans the node certificate of a role: keeps the current one, or issues a new one if it is due. A node never presents a
+/// certificate that the other nodes do not trust yet.
 fn pool(
-    authorities: &Authorities,
+    ca_bundle: &Authorities,
     (key, names): (&ClusterKey, Option<&[String]>),
     present: &Files,
     reports: Option<&Reports>,
     now: Timestamp,
 ) -> Result<Pool, AuthorityError> {
-    let signing = &authorities.signing;
+    let signing = &ca_bundle.signing;
     let file = |name: &str| present.get(name).map(String::as_str).unwrap_or_default();
-    let known = Certificate::read(file(CERTIFICATE))
-        .filter(|known| known.has_key(file(KEY)) && known.not_after > now);
+    let current = Certificate::read(file(CERTIFICATE))
+        .filter(|current| current.has_key(file(KEY)) && current.not_after > now);
     let mut waits_for = None;
-    let is_kept = known.as_ref().is_some_and(|known| {
-        let is_named = names.is_none_or(|names| names.iter().all(|name| known.names.contains(name)));
-        let is_signed = known.is_of(signing);
-        if is_named && is_signed && now < renewal_at(known) {
+    let is_kept = current.as_ref().is_some_and(|current| {
+        let is_named = names.is_none_or(|names| names.iter().all(|name| current.names.contains(name)));
+        let is_signed = current.is_of(signing);
+        if is_named && is_signed && now < renewal_at(current) {
             return true;
         }
         let fingerprint = signing.fingerprint();
         let pods =
             reports::lacking(reports, |report| report.trusted.contains(&fingerprint)).filter(|_| !is_signed);
-        waits_for = pods.map(|pods| format!("{pods} to trust the new authority"));
+        waits_for = pods.map(|pods| format!("{pods} to trust the new CA"));
         waits_for.is_some()
     });
-    let (certificate, private) = match known.as_ref().filter(|_| is_kept) {
+    let (certificate, private) = match current.as_ref().filter(|_| is_kept) {
         Some(_) => (first(file(CERTIFICATE)).to_owned(), file(KEY).to_owned()),
         None => {
-            let names = names.or(known.as_ref().map(|known| &known.names[..])).unwrap_or_default();
+            let names = names.or(current.as_ref().map(|current| &current.names[..])).unwrap_or_default();
             let issued = signing.issue_to_node(&key.name, names, now, NODE_DAYS)?;
             (issued.certificate, issued.key)
         }
     };
-    let shown = Certificate::read(&certificate);
+    let parsed = Certificate::read(&certificate);
     let files = [
-        (CERTIFICATE, certificate + &authorities.endorsed),
+        (CERTIFICATE, certificate + &ca_bundle.endorsed),
         (KEY, private),
-        (AUTHORITY, authorities.trusted()),
+        (AUTHORITY, ca_bundle.trusted()),
     ];
     Ok(Pool {
         files: files.map(|(name, contents)| (name.to_owned(), contents)).into(),
-        not_after: shown.as_ref().map_or(now, |shown| shown.not_after),
-        renewal_at: shown.as_ref().map_or(now, renewal_at),
+        not_after: parsed.as_ref().map_or(now, |parsed| parsed.not_after),
+        renewal_at: parsed.as_ref().map_or(now, renewal_at),
         waits_for,
     })
 }
@@ -315,7 +317,7 @@ fn renewal_at(certificate: &Certificate) -> Timestamp {
     certificate.not_after - certificate.not_before.duration_until(certificate.not_after) / 3
 }
 
-/// The first certificate of a text.
+/// Returns the first certificate in `pem`.
 fn first(pem: &str) -> &str {
     pem.split_inclusive(END).next().unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! Certificates of listeners that come from elsewhere: from an issuer of cert-manager, or from a Secret that somebody looks after.
-//! The pods mount these Secrets themselves, so that a new certificate needs no operator.
+//! Externally provided listener certificates, from a cert-manager issuer or from a Secret that the user manages. The pods mount
+//! these Secrets directly, so renewing a certificate does not involve the operator.
 
 use std::net::IpAddr;
 
@@ -13,16 +13,16 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{IssuerRef, Listener};
 use crate::names::ClusterKey;
 
-/// What the Secrets say.
+/// The state of the externally provided certificate Secrets.
 #[derive(Debug, Default)]
 pub(crate) struct Others {
-    /// Certificates of their authorities, in PEM, for the clients.
+    /// Their CA certificates in PEM, for clients to trust.
     pub(crate) authorities: String,
-    /// What is missing for pods to start with them.
+    /// Describes a missing Secret or file that prevents the pods from starting.
     pub(crate) missing: Option<String>,
 }
 
-/// The Secret with the certificate of a listener, where that comes from elsewhere.
+/// Returns the name of a listener's certificate Secret, if the certificate is externally provided.
 pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
     let certificate = listener.certificate.as_ref().filter(|_| listener.tls)?;
     Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
@@ -38,15 +38,15 @@ pub(crate) async fn look(client: &Client, cluster: &ValidatedCluster) -> Result<
         if let Some(file) = [CERTIFICATE, KEY].into_iter().find(lacks) {
             others.missing.get_or_insert(format!("the Secret {name} has no {file} yet"));
         }
-        if let Some(authority) = data.get(AUTHORITY).map(|contents| String::from_utf8_lossy(&contents.0)) {
-            others.authorities += authority.trim();
+        if let Some(ca) = data.get(AUTHORITY).map(|contents| String::from_utf8_lossy(&contents.0)) {
+            others.authorities += ca.trim();
             others.authorities.push('\n');
         }
     }
     Ok(others)
 }
 
-/// What cert-manager is asked for.
+/// Builds the spec of a cert-manager Certificate.
 pub(crate) fn request(secret: &str, issuer: &IssuerRef, names: &[String]) -> Value {
     let (addresses, hosts): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
     let mut request = json!({"spec": {

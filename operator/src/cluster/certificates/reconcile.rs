@@ -1,4 +1,5 @@
-//! The part of a pass that looks after certificates: what is asked of [`certificates`], and what is said of it.
+//! The certificate stage of a reconcile. It derives the desired certificates from the spec, applies them, and builds their
+//! status.
 
 use std::time::Duration;
 
@@ -18,24 +19,25 @@ use crate::crd::{CertificateStatus, KafkaCluster};
 use crate::names::{ClusterKey, Role};
 use crate::operator::Operator;
 
-/// How soon a change that waits for pods is looked at again.
+/// Requeue delay while a rotation step is waiting for pods.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// How long a cluster whose certificates are in order is left alone at most: clocks are set, and Secrets change.
+/// Longest requeue delay when all certificates are up to date. It is limited because clocks can be adjusted and Secrets can
+/// change.
 const REST_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// What a pass has to say of certificates.
+/// The result of reconciling the certificates.
 #[derive(Debug, Default)]
 pub(crate) struct Certified {
-    /// Absent where the certificates could not be looked at.
+    /// `None` if the certificates could not be checked.
     pub(crate) status: Option<Vec<CertificateStatus>>,
-    /// When to look again; absent for a cluster without any.
+    /// Delay until the next check. `None` if the cluster has no certificates.
     pub(crate) again: Option<Duration>,
-    /// What is missing before pods can start as the spec says.
+    /// Describes a missing Secret or file that prevents the pods from starting with this spec.
     pub(crate) missing: Option<String>,
     pub(crate) failure: Option<ApplyError>,
 }
 
-/// Looks after the certificates of `cluster`, which has the nodes that there are now.
+/// Creates and renews the certificates of `cluster`, whose node counts must be the current ones.
 pub(crate) async fn certify(
     operator: &Operator,
     cluster: &ValidatedCluster,
@@ -45,48 +47,48 @@ pub(crate) async fn certify(
     let roles =
         Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0 && cluster.has_certificates(*role));
     let pools = roles.map(|role| (role, Some(names::of_pool(cluster, role, addresses)))).collect();
-    let Others { authorities, missing } = match provided::look(&operator.client, cluster).await {
+    let Others { authorities: ca_certificates, missing } = match provided::look(&operator.client, cluster).await {
         Ok(others) => others,
         Err(error) => return Certified { failure: Some(error), ..Certified::default() },
     };
     let with_others = cluster.listeners.iter().filter(|it| provided::secret(&cluster.key, it).is_some());
-    let wanted = Wanted {
+    let desired = Wanted {
         key: &cluster.key,
         authority: &cluster.authority,
         pools,
-        others: Some(&authorities),
+        others: Some(&ca_certificates),
         other_listeners: with_others.map(|listener| listener_name(&listener.name)).collect(),
     };
-    if wanted.pools.is_empty() {
+    if desired.pools.is_empty() {
         return Certified { status: Some(Vec::new()), ..Certified::default() };
     }
-    match super::tend(operator, &wanted, (&cluster.uid, observed)).await {
-        Ok(planned) => {
-            // Nobody says when a Secret from elsewhere changes.
-            let rest = match (&missing, wanted.other_listeners.is_empty()) {
+    match super::tend(operator, &desired, (&cluster.uid, observed)).await {
+        Ok(certificate_plan) => {
+            // Changes to an externally provided Secret trigger no reconcile, so poll for them.
+            let delay = match (&missing, desired.other_listeners.is_empty()) {
                 (Some(_), _) => LOOK_AGAIN,
-                (None, true) => rest(&planned),
-                (None, false) => rest(&planned).min(operator.options.drift_interval),
+                (None, true) => rest(&certificate_plan),
+                (None, false) => rest(&certificate_plan).min(operator.options.drift_interval),
             };
-            let status = Some(status(&cluster.key, &planned));
-            Certified { status, again: Some(rest), missing, failure: None }
+            let status = Some(status(&cluster.key, &certificate_plan));
+            Certified { status, again: Some(delay), missing, failure: None }
         }
         Err(error) => {
-            let mut names = wanted.pools.keys().map(|role| cluster.key.pods(*role));
+            let mut names = desired.pools.keys().map(|role| cluster.key.pods(*role));
             let lacking = names.find(|name| !has_own(operator, (&cluster.key, &cluster.uid), name));
-            let missing = missing.or(lacking.map(|name| format!("the Secret {name} has yet to be made")));
+            let missing = missing.or(lacking.map(|name| format!("the Secret {name} has not been created yet")));
             Certified { missing, failure: Some(error), ..Certified::default() }
         }
     }
 }
 
-/// Whether the cluster has a Secret of its own by this name.
+/// Returns true if the cluster owns a Secret with this name.
 fn has_own(operator: &Operator, (key, uid): (&ClusterKey, &str), name: &str) -> bool {
     let secret = operator.caches.certificates.get(&key.namespace, name);
     secret.is_some_and(|secret| secret.owner_references().iter().any(|owner| owner.uid == uid))
 }
 
-/// Renews the certificates that there are, without a word from the spec. Says when to look again.
+/// Renews the existing certificates without applying changes from the spec. Returns the delay until the next check.
 pub(crate) async fn keep(
     operator: &Operator,
     cluster: &KafkaCluster,
@@ -95,34 +97,34 @@ pub(crate) async fn keep(
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let uid = cluster.uid().unwrap_or_default();
     let pools = Role::ALL.into_iter().filter(|role| has_own(operator, (&key, &uid), &key.pods(*role)));
-    let wanted = Wanted {
+    let desired = Wanted {
         key: &key,
         authority: &cluster.spec.cluster_ca,
         pools: pools.map(|role| (role, None)).collect(),
         others: None,
         other_listeners: Default::default(),
     };
-    if wanted.pools.is_empty() {
+    if desired.pools.is_empty() {
         return Ok(REST_MAX);
     }
-    let planned = super::tend(operator, &wanted, (&uid, observed)).await?;
-    Ok(rest(&planned))
+    let certificate_plan = super::tend(operator, &desired, (&uid, observed)).await?;
+    Ok(rest(&certificate_plan))
 }
 
-fn rest(planned: &Planned) -> Duration {
-    if planned.waits_for.is_some() {
+fn rest(certificate_plan: &Planned) -> Duration {
+    if certificate_plan.waits_for.is_some() {
         return LOOK_AGAIN;
     }
-    let rest = Timestamp::now().duration_until(planned.next_at);
+    let rest = Timestamp::now().duration_until(certificate_plan.next_at);
     Duration::try_from(rest).unwrap_or(LOOK_AGAIN).clamp(LOOK_AGAIN, REST_MAX)
 }
 
-fn status(key: &ClusterKey, planned: &Planned) -> Vec<CertificateStatus> {
-    let authority = key.authority_secret();
+fn status(key: &ClusterKey, certificate_plan: &Planned) -> Vec<CertificateStatus> {
+    let ca_secret = key.authority_secret();
     let status = |(name, expires): (&String, &Timestamp)| CertificateStatus {
         secret_name: name.clone(),
         expires: Time(*expires),
-        waits_for: planned.waits_for.clone().filter(|_| *name == authority),
+        waits_for: certificate_plan.waits_for.clone().filter(|_| *name == ca_secret),
     };
-    planned.expiries.iter().map(status).collect()
+    certificate_plan.expiries.iter().map(status).collect()
 }

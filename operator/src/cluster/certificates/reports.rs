@@ -1,4 +1,4 @@
-//! Which certificates the pods of a cluster have loaded, as their metrics say it.
+//! Reads from the pods' metrics which certificates they have loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,28 +13,29 @@ use milena_protocol::Bytes;
 
 use crate::names::HTTP_PORT;
 
-/// Pods that are asked at a time, for how long, and how much they may answer.
+/// Limits on the number of concurrent requests, the request time and the response size.
 const ASKED_MAX: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(2);
 const PAGE_BYTES_MAX: usize = 1 << 20;
-/// Pods that a message names.
+/// Maximum number of pods listed by name in a message.
 const NAMED_MAX: usize = 3;
 const SHOWN: &str = "milena_certificate_info";
 const TRUSTED: &str = "milena_trusted_certificate_expiry_timestamp_seconds";
 
-/// What a pod has loaded, by fingerprint.
+/// The fingerprints of the certificates that a pod has loaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Report {
-    /// The certificates that it shows, but for those of listeners that have one from elsewhere.
+    /// The certificates that the pod presents, except on listeners with an externally provided certificate.
     pub(crate) shown: BTreeSet<String>,
-    /// Those that all its listeners trust.
+    /// The CA certificates that all listeners of the pod trust.
     pub(crate) trusted: BTreeSet<String>,
 }
 
-/// By pod; none for one that does not answer.
+/// Reports by pod name. `None` for a pod that did not respond.
 pub(crate) type Reports = BTreeMap<String, Option<Report>>;
 
-/// The pods that have yet to do something, in words; `None` where none is left. Without reports nobody knows.
+/// Lists the pods for which `is_done` is not true yet, as text. Returns `None` if all pods are done. Without `reports`, all pods
+/// count as pending.
 pub(crate) fn lacking(reports: Option<&Reports>, is_done: impl Fn(&Report) -> bool) -> Option<String> {
     let Some(reports) = reports else { return Some("all pods".to_owned()) };
     let lacking = reports.iter().filter(|(_, report)| !report.as_ref().is_some_and(&is_done));
@@ -48,21 +49,22 @@ pub(crate) fn lacking(reports: Option<&Reports>, is_done: impl Fn(&Report) -> bo
     }
 }
 
-/// Asks pods. `others` are the listeners with a certificate from elsewhere, as the brokers call them.
-pub(crate) async fn ask(pods: impl Iterator<Item = &Pod>, others: &BTreeSet<String>) -> Reports {
+/// Fetches the report of each pod. `provided_listeners` holds the broker config names of listeners with an externally provided
+/// certificate.
+pub(crate) async fn ask(pods: impl Iterator<Item = &Pod>, provided_listeners: &BTreeSet<String>) -> Reports {
     let ask = |pod: &Pod| {
         let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
         let name = pod.name_any();
         async move {
-            let asked = tokio::time::timeout(PATIENCE, page(address.as_deref()?));
+            let requests = tokio::time::timeout(PATIENCE, page(address.as_deref()?));
             let page =
-                asked.await.ok()?.inspect_err(|error| tracing::debug!(name, error, "does not say")).ok()?;
-            Some((name, Some(read(&page, others))))
+                requests.await.ok()?.inspect_err(|error| tracing::debug!(name, error, "cannot read certificate metrics")).ok()?;
+            Some((name, Some(read(&page, provided_listeners))))
         }
     };
     let names = pods.map(|pod| (pod.name_any(), ask(pod))).collect::<Vec<_>>();
-    let asked = names.into_iter().map(|(name, ask)| async move { ask.await.unwrap_or((name, None)) });
-    stream::iter(asked.collect::<Vec<_>>()).buffer_unordered(ASKED_MAX).collect().await
+    let requests = names.into_iter().map(|(name, ask)| async move { ask.await.unwrap_or((name, None)) });
+    stream::iter(requests.collect::<Vec<_>>()).buffer_unordered(ASKED_MAX).collect().await
 }
 
 async fn page(address: &str) -> Result<String, String> {
@@ -70,18 +72,18 @@ async fn page(address: &str) -> Result<String, String> {
     let address = format!("http://{host}:{HTTP_PORT}/metrics/certificates");
     let address = address.parse().map_err(|error| format!("{address}: {error}"))?;
     let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
-    let answer = client.get(address).await.map_err(|error| error.to_string())?;
-    if !answer.status().is_success() {
-        return Err(answer.status().to_string());
+    let response = client.get(address).await.map_err(|error| error.to_string())?;
+    if !response.status().is_success() {
+        return Err(response.status().to_string());
     }
-    let body = Limited::new(answer.into_body(), PAGE_BYTES_MAX)
+    let body = Limited::new(response.into_body(), PAGE_BYTES_MAX)
         .collect()
         .await
         .map_err(|error| error.to_string())?;
     String::from_utf8(body.to_bytes().to_vec()).map_err(|error| error.to_string())
 }
 
-fn read(page: &str, others: &BTreeSet<String>) -> Report {
+fn read(page: &str, provided_listeners: &BTreeSet<String>) -> Report {
     let mut report = Report::default();
     let mut trusted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for line in page.lines() {
@@ -90,7 +92,7 @@ fn read(page: &str, others: &BTreeSet<String>) -> Report {
             |label: &str| Some(rest.split_once(&format!("{label}=\""))?.1.split_once('"')?.0.to_owned());
         let Some((listener, fingerprint)) = label("listener").zip(label("sha256")) else { continue };
         match name {
-            SHOWN if !others.contains(&listener) => drop(report.shown.insert(fingerprint)),
+            SHOWN if !provided_listeners.contains(&listener) => drop(report.shown.insert(fingerprint)),
             TRUSTED => drop(trusted.entry(listener).or_default().insert(fingerprint)),
             _ => {}
         }

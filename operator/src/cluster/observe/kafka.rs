@@ -1,9 +1,9 @@
-//! What a cluster says of itself over the Kafka protocol, and what may be concluded from it. All but `look` is pure.
+//! The state of a cluster as read through the Kafka protocol, and the safety checks based on it. Only `look` does I/O.
 //!
-//! A broker may stop when every partition keeps as many replicas in sync as its `min.insync.replicas` asks for, and at
-//! least one; and when the voters that remain and have caught up are a majority of all voters. What cannot be kept even at
-//! full strength (the only replica of a partition, all of two replicas that must be in sync, the only voter) is held only
-//! until it is at full strength: it would never be let go otherwise.
+//! A broker may stop if two conditions hold. Every partition keeps at least `min.insync.replicas` replicas in sync, and at least
+//! one. The remaining caught-up voters are a majority of all voters. Sometimes a condition cannot hold even when everything is in
+//! sync: a partition with one replica, a partition with two replicas that must both be in sync, or a quorum with one voter. The
+//! broker then waits only until everything is in sync, because otherwise it could never stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,16 @@ use milena_client::admin::{
 use milena_client::{Admin, ClientError, Refused};
 use milena_protocol::{ByteString, ErrorCode, NodeId, PartitionIndex};
 
-/// The key that says how many replicas must be in sync for a record to be acknowledged.
+/// The config key for the number of replicas that must be in sync before a write is acknowledged.
 pub(crate) const MIN_IN_SYNC_KEY: &str = "min.insync.replicas";
-/// The keys of a topic that name the replicas whose moves are throttled, and the value that stands for all.
+/// The topic config keys that list the throttled replicas. The value `ALL_REPLICAS` selects all of them.
 pub(crate) const THROTTLED_KEYS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 pub(crate) const ALL_REPLICAS: &str = "*";
-/// A replica of the metadata log is caught up if it had everything this long before the leader's clock, or later.
+/// A metadata replica counts as caught up if it was last caught up at most this long ago, by the leader's clock.
 const CAUGHT_UP_MS_MAX: i64 = 5_000;
 
-/// A moment's view.
+/// A snapshot of the cluster's Kafka state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ClusterView {
     /// The active controller.
@@ -34,11 +34,11 @@ pub(crate) struct ClusterView {
     /// Every registered broker.
     pub(crate) brokers: BTreeMap<NodeId, BrokerView>,
     pub(crate) partitions: Vec<PartitionView>,
-    /// Topics whose moving replicas are throttled.
+    /// Topics that have a replication throttle.
     pub(crate) throttled: BTreeSet<String>,
-    /// By broker; empty unless they were asked.
+    /// Disk usage by broker. Empty unless the log directories were queried.
     pub(crate) disks: BTreeMap<NodeId, Disk>,
-    /// The `min.insync.replicas` of all brokers where the cluster keeps one, which then counts instead of the brokers' files.
+    /// The cluster-wide dynamic `min.insync.replicas`, if set. It overrides the brokers' config files.
     pub(crate) min_in_sync: Option<i32>,
 }
 
@@ -56,24 +56,24 @@ pub(crate) struct BrokerView {
 }
 
 impl From<BrokerDescription> for BrokerView {
-    /// An empty rack is none.
+    /// Treats an empty rack as no rack.
     fn from(broker: BrokerDescription) -> Self {
         Self { rack: broker.rack.filter(|rack| !rack.is_empty()), fenced: broker.fenced }
     }
 }
 
-/// A partition.
+/// The replicas of a partition and its ongoing reassignment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PartitionView {
     pub(crate) topic: String,
     pub(crate) index: i32,
-    /// Those that will go included, those that come too.
+    /// All replicas, including those that are being added or removed.
     pub(crate) replicas: Vec<NodeId>,
     /// The replicas in sync.
     pub(crate) isr: Vec<NodeId>,
-    /// Replicas that a reassignment makes.
+    /// Replicas that a reassignment is adding.
     pub(crate) adding: Vec<NodeId>,
-    /// Replicas that a reassignment takes away.
+    /// Replicas that a reassignment is removing.
     pub(crate) removing: Vec<NodeId>,
     pub(crate) min_in_sync: usize,
 }
@@ -95,12 +95,12 @@ impl PartitionView {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// How many replicas it has that are made.
+    /// Returns the number of replicas, without those that are being added.
     pub(crate) fn replication_factor(&self) -> usize {
         self.replicas.iter().filter(|node| !self.adding.contains(node)).count()
     }
 
-    /// The replicas that it has once everything has moved, the preferred leader first.
+    /// Returns the replicas after the reassignment completes, the preferred leader first.
     pub(crate) fn target(&self) -> Vec<NodeId> {
         self.replicas.iter().copied().filter(|node| !self.removing.contains(node)).collect()
     }
@@ -113,12 +113,12 @@ impl PartitionView {
         format!("{}-{}", self.topic, self.index)
     }
 
-    /// How many replicas are to stay in sync while one stops.
+    /// Returns the number of replicas that must stay in sync while one stops.
     fn required(&self) -> usize {
         self.min_in_sync.max(1).min(self.target().len().saturating_sub(1))
     }
 
-    /// The first replica that should be in sync and is not. What is only being made has its time.
+    /// Returns the first replica that is out of sync. Replicas that are being added or removed are ignored.
     fn lagging(&self) -> Option<NodeId> {
         let is_settled = |node: &&NodeId| !self.adding.contains(node) && !self.removing.contains(node);
         self.replicas.iter().filter(is_settled).find(|node| !self.isr.contains(node)).copied()
@@ -131,17 +131,17 @@ impl PartitionView {
 }
 
 impl ClusterView {
-    /// Whether several voters have the metadata log.
+    /// Returns true if the quorum has several voters and all have caught up.
     pub(crate) fn has_quorum(&self) -> bool {
         self.voters.len() > 1 && self.voters.values().all(|voter| voter.caught_up)
     }
 
-    /// The voter of a quorum that has no other.
+    /// Returns the voter if the quorum has exactly one.
     pub(crate) fn only_voter(&self) -> Option<NodeId> {
         self.voters.keys().next().copied().filter(|_| self.voters.len() == 1)
     }
 
-    /// What has to catch up before any broker may be stopped on purpose; `None` when everything is in sync.
+    /// Describes what must catch up before the operator may stop a broker. Returns `None` if everything is in sync.
     pub(crate) fn unsettled(&self) -> Option<String> {
         if self.leader.is_none() {
             return Some("the metadata quorum has no leader".to_owned());
@@ -149,7 +149,7 @@ impl ClusterView {
         if let Some((id, _)) = self.brokers.iter().find(|(_, broker)| broker.fenced) {
             return Some(format!("broker {id} is fenced"));
         }
-        // The leader remembers for a while which nodes have left.
+        // The leader keeps listing removed nodes as observers for a while, so skip those.
         let observers = self.observers.iter().filter(|(id, _)| self.brokers.contains_key(id));
         let behind = self.voters.iter().chain(observers).find(|(_, replica)| !replica.caught_up);
         if let Some((id, _)) = behind {
@@ -159,7 +159,7 @@ impl ClusterView {
             self.observers.get(id).is_some_and(|new| new.directory != voter.directory)
         };
         if let Some((id, _)) = self.voters.iter().find(is_new) {
-            return Some(format!("node {id} lost its metadata log, and does not vote yet"));
+            return Some(format!("node {id} lost its metadata log and is not a voter yet"));
         }
         let mut lagging = self.partitions.iter().filter_map(|it| it.lagging().map(|node| (it, node)));
         let (partition, node) = lagging.next()?;
@@ -168,7 +168,7 @@ impl ClusterView {
         Some(format!("broker {node} is not in sync with partition {}{others}", partition.name()))
     }
 
-    /// Why these nodes may not stop together; `None` when they may.
+    /// Returns the reason why these nodes must not stop together, or `None` if they may.
     pub(crate) fn hold(&self, stopped: &BTreeSet<NodeId>) -> Option<String> {
         if let Some(partition) = self.partitions.iter().find(|partition| !partition.survives(stopped)) {
             let (name, required) = (partition.name(), partition.required());
@@ -184,7 +184,7 @@ impl ClusterView {
         (stay < required).then(|| "the metadata quorum would lose its majority".to_owned())
     }
 
-    /// Whether anybody may stop any one node now.
+    /// Returns true if any single node can be stopped safely now.
     pub(crate) fn spares_any(&self) -> bool {
         let nodes = self.brokers.keys().chain(self.voters.keys());
         let nodes: BTreeSet<_> = nodes.copied().collect();
@@ -192,28 +192,28 @@ impl ClusterView {
             && nodes.into_iter().all(|node| self.hold(&BTreeSet::from([node])).is_none())
     }
 
-    /// Whether the cluster has met this node yet.
+    /// Returns true if the node is a registered broker or a voter.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
         self.brokers.contains_key(&node) || self.voters.contains_key(&node)
     }
 
-    /// Those of `ids` that do not take part as brokers.
+    /// Returns the `ids` that are unregistered or fenced brokers.
     pub(crate) fn absent(&self, ids: impl Iterator<Item = i32>) -> Vec<i32> {
         ids.filter(|id| self.brokers.get(&NodeId(*id)).is_none_or(|broker| broker.fenced)).collect()
     }
 }
 
-/// Asks the cluster: the quorum, the brokers, every partition, what moves, and what must be in sync.
+/// Reads the quorum, brokers, partitions, reassignments and `min.insync.replicas` values from the cluster.
 pub(crate) async fn look(admin: &Admin) -> Result<ClusterView, ClientError> {
     let quorum = admin.describe_quorum().await?;
     let cluster = admin.describe_cluster().await?;
     let mut moving = admin.list_reassignments().await?;
     let mut partitions = Vec::new();
     let mut resources = vec![ConfigResource::all_brokers()];
-    let there = admin.list_topics().await?;
-    // What began to move meanwhile would otherwise count as a partition that has more replicas for good.
+    let topics = admin.list_topics().await?;
+    // List them again: a reassignment that started in between would otherwise look like a permanently higher replication factor.
     moving.extend(admin.list_reassignments().await?);
-    for (name, topic) in there {
+    for (name, topic) in topics {
         let topic = topic?;
         let view = |partition: &PartitionDescription| {
             PartitionView::new(&name, partition, moving.get(&(name.clone(), partition.index)))
@@ -223,14 +223,14 @@ pub(crate) async fn look(admin: &Admin) -> Result<ClusterView, ClientError> {
     }
     let mut described =
         admin.describe_config_keys(&resources, Some(&[MIN_IN_SYNC_KEY, THROTTLED_KEYS[0]])).await?;
-    let of_all = described.remove(&ConfigResource::all_brokers()).transpose()?;
+    let cluster_wide = described.remove(&ConfigResource::all_brokers()).transpose()?;
     let is_throttled = |entries: &ConfigEntries| {
         entries.get(THROTTLED_KEYS[0]).and_then(|entry| entry.value.as_deref()) == Some(ALL_REPLICAS)
     };
     let throttled = described.iter().filter(|(_, entries)| entries.as_ref().is_ok_and(is_throttled));
     let throttled = throttled.map(|(topic, _)| topic.name.clone()).collect();
     set_min_in_sync(&mut partitions, described)?;
-    let of_all = of_all.as_ref().and_then(min_in_sync).and_then(|count| i32::try_from(count).ok());
+    let cluster_wide = cluster_wide.as_ref().and_then(min_in_sync).and_then(|count| i32::try_from(count).ok());
     let brokers = cluster.brokers.into_iter();
     let brokers = brokers.map(|it| (it.id, BrokerView::from(it))).collect();
     let leader = quorum.leader;
@@ -243,11 +243,11 @@ pub(crate) async fn look(admin: &Admin) -> Result<ClusterView, ClientError> {
         partitions,
         throttled,
         disks: BTreeMap::new(),
-        min_in_sync: of_all,
+        min_in_sync: cluster_wide,
     })
 }
 
-/// Notes what must be in sync. A topic that was deleted since it was listed has no partitions any more.
+/// Sets each partition's `min.insync.replicas`. Drops the partitions of topics that were deleted after they were listed.
 fn set_min_in_sync(
     partitions: &mut Vec<PartitionView>,
     described: PerItem<ConfigResource, ConfigEntries>,
@@ -256,7 +256,7 @@ fn set_min_in_sync(
     let mut deleted = BTreeSet::new();
     for (resource, entries) in described {
         match entries {
-            Err(refused) if refused.code == ErrorCode::UnknownTopicOrPartition => {
+            Err(rejection) if rejection.code == ErrorCode::UnknownTopicOrPartition => {
                 deleted.insert(resource.name);
             }
             entries => {
@@ -284,7 +284,7 @@ fn metadata_replicas(quorum: &QuorumDescription) -> (MetadataReplicas, MetadataR
         if Some(replica.id) == quorum.leader {
             return true;
         }
-        // Only old versions of the API tell no times.
+        // Old versions of DescribeQuorum return no timestamps.
         if now_ms < 0 {
             return replica.log_end_offset >= quorum.high_watermark;
         }
@@ -294,15 +294,15 @@ fn metadata_replicas(quorum: &QuorumDescription) -> (MetadataReplicas, MetadataR
         let mut found = MetadataReplicas::new();
         for it in replicas {
             let replica = MetadataReplica { directory: it.directory, caught_up: caught_up(it) };
-            // A node that lost its directory is known by both for a while.
-            if found.get(&it.id).is_none_or(|known| !known.caught_up) {
+            // A node that lost its directory is listed with both the old and the new directory id for a while.
+            if found.get(&it.id).is_none_or(|existing| !existing.caught_up) {
                 found.insert(it.id, replica);
             }
         }
         found
     };
     let (voters, mut observers) = (all(&quorum.voters), all(&quorum.observers));
-    // The leader remembers the former directory of a node that votes anew.
+    // After a node has rejoined as a voter, the leader still lists its old directory as an observer.
     let votes = |id: &NodeId| voters.get(id).is_some_and(|voter| voter.caught_up);
     observers.retain(|id, replica| replica.caught_up || !votes(id));
     (voters, observers)

@@ -1,4 +1,4 @@
-//! What the disks of the brokers hold and have room for. Asked only while brokers leave.
+//! Reads the disk usage and free space of the brokers. Used only during a scale-down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +8,24 @@ use milena_protocol::NodeId;
 
 use super::kafka::ClusterView;
 
-/// The log directories of a broker, together.
+/// The totals of all log directories of one broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Disk {
-    /// Bytes that are free; none where the broker does not say.
+    /// Free bytes, or `None` if the broker does not report them.
     pub(crate) free: Option<u64>,
-    /// It takes no new partitions.
+    /// True if all log directories are cordoned, so that the broker receives no new partitions.
     pub(crate) is_cordoned: bool,
     pub(crate) sizes: BTreeMap<TopicPartition, u64>,
 }
 
-/// Asks every broker that takes part. One that does not answer is left out.
+/// Describes the log directories of every unfenced broker. Brokers that do not respond are skipped.
 pub(crate) async fn look(admin: &Admin, view: &mut ClusterView) {
-    let taking_part = view.brokers.iter().filter(|(_, broker)| !broker.fenced);
-    for id in taking_part.map(|(id, _)| *id).collect::<Vec<_>>() {
+    let unfenced = view.brokers.iter().filter(|(_, broker)| !broker.fenced);
+    for id in unfenced.map(|(id, _)| *id).collect::<Vec<_>>() {
         let dirs = match admin.describe_log_dirs(id).await {
             Ok(dirs) => dirs,
             Err(error) => {
-                tracing::warn!(broker = %id, %error, "does not describe its disks");
+                tracing::warn!(broker = %id, %error, "cannot describe log directories");
                 continue;
             }
         };
@@ -39,11 +39,12 @@ pub(crate) async fn look(admin: &Admin, view: &mut ClusterView) {
 }
 
 impl ClusterView {
-    /// How much the replicas on some brokers weigh, and how much room the others have; `None` where they do not say.
+    /// Returns the size of the replicas on the `leaving` brokers and the free space on the others, in bytes. Returns `None` if a
+    /// remaining broker does not report its free space.
     pub(crate) fn room(&self, leaving: &BTreeSet<NodeId>) -> Option<(u64, u64)> {
         let staying = self.brokers.keys().filter(|id| !leaving.contains(id));
-        let room = staying.map(|id| self.disks.get(id)?.free).sum::<Option<u64>>()?;
+        let free_bytes = staying.map(|id| self.disks.get(id)?.free).sum::<Option<u64>>()?;
         let leave = leaving.iter().filter_map(|id| self.disks.get(id)).flat_map(|disk| disk.sizes.values());
-        Some((leave.sum(), room))
+        Some((leave.sum(), free_bytes))
     }
 }

@@ -1,5 +1,5 @@
-//! Why a StatefulSet has fewer pods than it should: a quota, or an admission that refuses them. Kubernetes says so in Events
-//! alone.
+//! Finds out why a StatefulSet has too few pods, for example because a quota or an admission controller rejects them. Kubernetes
+//! reports this only in Events.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::events::v1::Event;
@@ -10,7 +10,7 @@ use super::ObservedCluster;
 use crate::names::ClusterKey;
 use crate::report::told;
 
-/// The StatefulSets that lack pods.
+/// Returns the StatefulSets that have fewer pods than desired.
 fn lacking(observed: &ObservedCluster) -> impl Iterator<Item = &StatefulSet> {
     let lacks = |set: &&StatefulSet| {
         let has = set.status.as_ref().map_or(0, |status| status.replicas);
@@ -19,12 +19,12 @@ fn lacking(observed: &ObservedCluster) -> impl Iterator<Item = &StatefulSet> {
     observed.stateful_sets.values().map(|set| &**set).filter(lacks)
 }
 
-/// Whether pods are missing that Kubernetes may refuse to create.
+/// Returns true if pods are missing, possibly because Kubernetes rejects their creation.
 pub(crate) fn is_possible(observed: &ObservedCluster) -> bool {
     lacking(observed).next().is_some()
 }
 
-/// The newest refusal, in the words of Kubernetes.
+/// Returns the message of the newest `FailedCreate` Event.
 pub(crate) async fn reason(client: &Client, key: &ClusterKey, observed: &ObservedCluster) -> Option<String> {
     let api: Api<Event> = Api::namespaced(client.clone(), &key.namespace);
     for set in lacking(observed) {
@@ -33,7 +33,7 @@ pub(crate) async fn reason(client: &Client, key: &ClusterKey, observed: &Observe
         let events = match api.list(&ListParams::default().fields(&fields)).await {
             Ok(events) => events.items,
             Err(error) => {
-                tracing::warn!(cluster = %key, name, error = told(&error), "the Events of its pods are not to be had");
+                tracing::warn!(cluster = %key, name, error = told(&error), "cannot list the Events of StatefulSet");
                 return None;
             }
         };

@@ -1,4 +1,4 @@
-//! Whether the Services of a cluster lead to its brokers: kube-proxy learns later than the operator that a pod is ready.
+//! Checks that the Services of a cluster route to its brokers. kube-proxy notices a ready pod later than the operator does.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -11,30 +11,31 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::conditions::Outlook;
 use crate::names::Role;
 
-/// Connections at a time.
+/// Maximum number of concurrent connection attempts.
 const DIALS_AT_ONCE: usize = 16;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reason of a cluster that is ready but for its Services.
+/// The condition reason for a cluster that is ready except for its Services.
 const REASON: &str = "ServicesStarting";
 
-/// Takes a cluster for ready only when clients get in.
-pub(crate) async fn confirm(outlook: Outlook, cluster: &ValidatedCluster) -> Outlook {
-    if !outlook.is_ready() {
-        return outlook;
+/// Changes a ready state to progressing if a Service still refuses connections.
+pub(crate) async fn confirm(health: Outlook, cluster: &ValidatedCluster) -> Outlook {
+    if !health.is_ready() {
+        return health;
     }
     match refusing(cluster).await {
         Some(address) => Outlook::progressing(REASON, format!("{address} refuses connections")),
-        None => outlook,
+        None => health,
     }
 }
 
-/// Whether nothing is missing but Services that lead to the brokers.
-pub(crate) fn is_awaited(outlook: &Outlook) -> bool {
-    matches!(outlook, Outlook::Progressing { reason: REASON, .. })
+/// Returns true if the cluster is waiting only for its Services to route to the brokers.
+pub(crate) fn is_awaited(health: &Outlook) -> bool {
+    matches!(health, Outlook::Progressing { reason: REASON, .. })
 }
 
-/// A Service that refuses clients. What cannot be dialled from here, or does not answer, says nothing.
+/// Returns the address of a Service that refuses connections. Timeouts and other connection errors are inconclusive and are
+/// ignored.
 async fn refusing(cluster: &ValidatedCluster) -> Option<String> {
     let brokers = cluster.ids(Role::Broker).map(|id| cluster.key.broker(id));
     let services = std::iter::once(cluster.key.bootstrap_service()).chain(brokers);
@@ -42,15 +43,15 @@ async fn refusing(cluster: &ValidatedCluster) -> Option<String> {
         let host = cluster.key.service_host(&service);
         cluster.listeners.iter().map(move |listener| format!("{host}:{}", listener.port))
     });
-    let dials = addresses.map(|address| async move { is_refused(&address).await.then_some(address) });
-    let dials: Vec<_> = dials.collect();
-    let refused = stream::iter(dials).buffer_unordered(DIALS_AT_ONCE).filter_map(std::future::ready);
+    let probes = addresses.map(|address| async move { is_refused(&address).await.then_some(address) });
+    let probes: Vec<_> = probes.collect();
+    let refused = stream::iter(probes).buffer_unordered(DIALS_AT_ONCE).filter_map(std::future::ready);
     std::pin::pin!(refused).next().await
 }
 
 async fn is_refused(address: &str) -> bool {
-    let dialled = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await;
-    matches!(dialled, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+    let result = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await;
+    matches!(result, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]

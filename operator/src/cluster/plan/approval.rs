@@ -1,8 +1,9 @@
-//! What the operator is about to do to a cluster that runs, for its status, and whether it may. Pure.
+//! Describes the pending changes to a running cluster for its status, and checks whether they are approved. This module does no
+//! I/O.
 //!
-//! With `approval: Manual` it waits until an annotation names the plan. The id of a plan follows from what the cluster is to be, so
-//! an approval holds until all of it is done, and for nothing else. Objects are applied all the same, pods that do not run are
-//! replaced, and a voter that lost its metadata log votes again: repairs do not wait.
+//! With `approval: Manual`, the operator waits until an annotation contains the plan id. The id is derived from the desired
+//! state, so an approval covers all steps towards that state and nothing else. Repairs do not wait for approval: objects are
+//! still applied, pods that are not running are replaced, and a voter that lost its metadata log is added again.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster, Plan};
 use crate::names::Role;
 
-/// What is awaited before a plan begins; none where it may.
+/// Returns a message if the plan is waiting for approval, or `None` if it may start.
 pub(crate) fn awaited(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
@@ -30,10 +31,10 @@ pub(crate) fn awaited(
     let id = id(cluster, observed);
     let approved = resource.metadata.annotations.as_ref().and_then(|all| all.get(APPROVED_PLAN));
     let waits = resource.spec.approval == Approval::Manual && approved != Some(&id);
-    waits.then(|| format!("waits for the annotation {APPROVED_PLAN}: {id}"))
+    waits.then(|| format!("waiting for the annotation {APPROVED_PLAN}: {id}"))
 }
 
-/// What the cluster is to be: its numbers of nodes, their volumes, and the newest revision of their pods.
+/// Returns the plan id: a hash of the desired node counts, storage classes, rebalance setting and pod revisions.
 fn id(cluster: &ValidatedCluster, observed: &ObservedCluster) -> String {
     let revision = |role: &Role| {
         let set = observed.stateful_sets.get(role)?;
@@ -46,9 +47,9 @@ fn id(cluster: &ValidatedCluster, observed: &ObservedCluster) -> String {
     hash_of(&json!([cluster.brokers, controllers, cluster.rebalance, roles]).to_string())
 }
 
-/// What waits with the plan: pods that serve are not restarted.
-pub(crate) fn hold(planned: Roll, pods: &[PodView], awaited: Option<&str>) -> Roll {
-    let Some(message) = awaited else { return planned };
+/// Postpones the restart of ready pods while the plan is waiting for approval.
+pub(crate) fn hold(planned: Roll, pods: &[PodView], pending: Option<&str>) -> Roll {
+    let Some(message) = pending else { return planned };
     let serves = |name: &String| pods.iter().any(|pod| pod.name == *name && pod.ready);
     match &planned {
         Roll::Stop { pods } if pods.iter().any(serves) => {
@@ -58,25 +59,26 @@ pub(crate) fn hold(planned: Roll, pods: &[PodView], awaited: Option<&str>) -> Ro
     }
 }
 
-/// Whether a step makes good what was lost. A quorum that lacks one of its voters lost it, or is about to be complete.
+/// Returns true if `step` is a repair, which needs no approval. Adding the one missing voter counts as a repair: either that
+/// voter was lost, or the step completes the quorum.
 pub(crate) fn is_repair(step: &Step, cluster: &ValidatedCluster, view: &ClusterView) -> bool {
     match step {
         Step::RemoveVoter { id, directory } => {
             view.observers.get(id).is_some_and(|new| new.directory != *directory)
         }
         Step::AddVoter(_) => view.voters.len() > 1 && view.voters.len() + 1 == cluster.voters().len(),
-        Step::SetMinInSync(wanted) => view.min_in_sync.is_none_or(|count| count < *wanted),
+        Step::SetMinInSync(desired) => view.min_in_sync.is_none_or(|count| count < *desired),
         Step::Unthrottle(_) => true,
         Step::Move(_) | Step::Cordon { .. } | Step::Unregister(_) => false,
     }
 }
 
-/// What is going to happen, in this order; none where nothing is.
+/// Lists the pending steps in order, or returns `None` if there are none.
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
-    (pods, present): (&[PodView], Present),
-    (view, growth, refill): (Option<&ClusterView>, Option<&Growth>, &Refill),
+    (pods, current): (&[PodView], Present),
+    (view, scaling, migration): (Option<&ClusterView>, Option<&Growth>, &Refill),
 ) -> Option<Plan> {
     let mut steps = Vec::new();
     let outdated: Vec<_> = pods.iter().filter(|pod| pod.outdated).map(|pod| pod.name.as_str()).collect();
@@ -84,12 +86,12 @@ pub(crate) fn plan(
         steps.push(format!("restart {}: the spec has changed", outdated.join(", ")));
     }
     if let Some(view) = view {
-        steps.extend(of_quorum(cluster, view, present));
-        let leaving = scale_down::leaving(cluster, view, present);
-        let there = view.partitions.iter().filter(|it| it.replicas.iter().any(|id| leaving.contains(id)));
+        steps.extend(of_quorum(cluster, view, current));
+        let leaving = scale_down::leaving(cluster, view, current);
+        let affected = view.partitions.iter().filter(|it| it.replicas.iter().any(|id| leaving.contains(id)));
         if !leaving.is_empty() {
             let names: Vec<_> = leaving.iter().map(ToString::to_string).collect();
-            let (names, count) = (names.join(", "), there.count());
+            let (names, count) = (names.join(", "), affected.count());
             let size = view
                 .room(&leaving)
                 .map_or(String::new(), |(size, _)| format!(" ({})", crate::quantity::shown(size)));
@@ -98,36 +100,36 @@ pub(crate) fn plan(
             ));
         }
     }
-    match growth {
+    match scaling {
         Some(Growth { progress: Some((_, message)), .. }) if steps.is_empty() => steps.push(message.clone()),
         Some(Growth { step: Some(Step::SetMinInSync(count)), .. }) => {
             steps.push(format!("set min.insync.replicas of all brokers to {count}"));
         }
         Some(Growth { balance: Balance::Moving(count), .. }) if cluster.rebalance => {
             steps.push(format!(
-                "move {count} partitions or more, so that brokers have about as many replicas"
+                "move {count} partitions or more, to balance the replicas across the brokers"
             ));
         }
         _ => {}
     }
-    if let Refill::Next { message, .. } | Refill::Waiting(message) = refill {
+    if let Refill::Next { message, .. } | Refill::Waiting(message) = migration {
         steps.push(message.clone());
     }
     (!steps.is_empty()).then(|| Plan { id: id(cluster, observed), steps })
 }
 
-fn of_quorum(cluster: &ValidatedCluster, view: &ClusterView, present: Present) -> Vec<String> {
+fn of_quorum(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> Vec<String> {
     let names = |ids: &[String]| ids.join(", ");
-    let come: Vec<_> =
+    let to_add: Vec<_> =
         cluster.voters().filter(|id| !view.voters.keys().any(|voter| voter.0 == *id)).collect();
-    let come: Vec<_> = come.iter().map(ToString::to_string).collect();
-    let go: Vec<_> = surplus_voters(cluster, view, present).map(|id| id.to_string()).collect();
+    let to_add: Vec<_> = to_add.iter().map(ToString::to_string).collect();
+    let to_remove: Vec<_> = surplus_voters(cluster, view, current).map(|id| id.to_string()).collect();
     let mut steps = Vec::new();
-    if !come.is_empty() {
-        steps.push(format!("let nodes {} vote in the metadata quorum", names(&come)));
+    if !to_add.is_empty() {
+        steps.push(format!("add nodes {} as voters to the metadata quorum", names(&to_add)));
     }
-    if !go.is_empty() {
-        steps.push(format!("take nodes {} out of the metadata quorum", names(&go)));
+    if !to_remove.is_empty() {
+        steps.push(format!("remove nodes {} from the metadata quorum", names(&to_remove)));
     }
     steps
 }
@@ -152,7 +154,7 @@ mod tests {
     fn an_approval_holds_for_one_plan() {
         assert_eq!(awaited_of(&resource("brokers: 3")), None);
         let mut manual = resource("brokers: 3, approval: Manual");
-        let message = awaited_of(&manual).expect("it waits");
+        let message = awaited_of(&manual).expect("the plan needs approval");
         let id = message.rsplit(' ').next().unwrap().to_owned();
         manual.metadata.annotations = Some([(APPROVED_PLAN.to_owned(), id)].into());
         assert_eq!(awaited_of(&manual), None);

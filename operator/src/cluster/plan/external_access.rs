@@ -1,7 +1,7 @@
-//! Where clients outside Kubernetes reach each broker: at a host that the spec names, else at the address that Kubernetes gave the
-//! broker's Service, or at the node that the broker runs on. All but [`show`] is pure.
+//! Computes the address at which external clients reach each broker. This is the host in the spec if set, otherwise the address
+//! of the broker's Service or of the Kubernetes node that it runs on. Only [`show`] does I/O.
 //!
-//! The addresses lie in a file beside the configuration, which brokers read again when it changes.
+//! The addresses are stored in a file next to the broker configuration. Brokers reload the file when it changes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,20 +19,20 @@ use crate::crd::{Listener, ListenerType};
 use crate::names::Role;
 use crate::report::told;
 
-/// On a pod: the addresses that its broker has been shown.
+/// Pod annotation with the external addresses that the broker should advertise.
 const SHOWN_ANNOTATION: &str = "kafka.milena.dev/addresses";
 
-/// An address that clients outside are told.
+/// An address that is advertised to external clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
-    /// None for the node that the broker runs on, which the broker finds out itself.
+    /// `None` means the address of the broker's Kubernetes node, which the broker determines itself.
     host: Option<String>,
-    /// Where it runs now.
+    /// The IP address of the node that the broker currently runs on.
     node: Option<String>,
     port: i64,
 }
 
-/// By broker and listener; none while Kubernetes has given no address.
+/// External addresses by broker id and listener name. `None` until Kubernetes has assigned the address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Addresses(BTreeMap<(i32, String), Option<Address>>);
 
@@ -55,7 +55,7 @@ impl Addresses {
         self.0.is_empty()
     }
 
-    /// The file that brokers read.
+    /// Returns the contents of the address file that brokers read.
     pub(crate) fn file(&self) -> String {
         let mut text = String::new();
         for ((id, listener), address) in &self.0 {
@@ -65,21 +65,21 @@ impl Addresses {
         text
     }
 
-    /// What clients outside are told of a broker.
+    /// Returns the comma-separated external addresses of a broker.
     fn of_broker(&self, id: i32) -> String {
-        let known =
+        let assigned =
             self.0.iter().filter(|((of, _), _)| *of == id).filter_map(|(_, address)| address.as_ref());
-        let shown = known.map(|it| join(it.host.as_deref().unwrap_or_default(), it.port));
-        shown.collect::<Vec<_>>().join(",")
+        let advertised = assigned.map(|it| join(it.host.as_deref().unwrap_or_default(), it.port));
+        advertised.collect::<Vec<_>>().join(",")
     }
 
-    /// The Services that have no address yet.
+    /// Returns the names of the Services that have no address yet.
     pub(crate) fn missing(&self, cluster: &ValidatedCluster) -> Vec<String> {
         let missing = self.0.iter().filter(|(_, address)| address.is_none());
         missing.map(|((id, listener), _)| cluster.key.outer_service(id, listener)).collect()
     }
 
-    /// Names and addresses of one listener, or of all, without their ports.
+    /// Returns the host names and IP addresses, without ports, of one listener or of all listeners.
     pub(crate) fn hosts<'a>(&'a self, listener: Option<&'a str>) -> impl Iterator<Item = String> + 'a {
         let of_listener = self.0.iter().filter(move |((_, name), _)| listener.is_none_or(|it| it == name));
         of_listener.filter_map(|(_, address)| {
@@ -88,32 +88,32 @@ impl Addresses {
         })
     }
 
-    /// The addresses of a listener, in the order of the brokers.
+    /// Returns the addresses of a listener, ordered by broker id.
     pub(crate) fn of_listener(&self, name: &str) -> Vec<String> {
         let of_listener = self.0.iter().filter(|((_, listener), _)| listener == name);
         let address = |address: &Address| {
             Some(join(address.host.as_deref().or(address.node.as_deref())?, address.port))
         };
-        of_listener.filter_map(|(_, known)| address(known.as_ref()?)).collect()
+        of_listener.filter_map(|(_, assigned)| address(assigned.as_ref()?)).collect()
     }
 }
 
 fn address(listener: &Listener, id: i32, service: &Value, node: Option<String>) -> Option<Address> {
-    let named = listener.service.host_of(id);
+    let configured_host = listener.service.host_of(id);
     match listener.kind {
         ListenerType::ClusterIP => None,
         ListenerType::TLSRoute => {
             let port = listener.gateway.as_ref()?.port.into();
-            Some(Address { host: Some(named?), node: None, port })
+            Some(Address { host: Some(configured_host?), node: None, port })
         }
         ListenerType::NodePort => {
             let port = service["spec"]["ports"][0]["nodePort"].as_i64()?;
-            Some(Address { host: named, node, port })
+            Some(Address { host: configured_host, node, port })
         }
         ListenerType::LoadBalancer => {
-            let given = &service["status"]["loadBalancer"]["ingress"][0];
-            let given = given["hostname"].as_str().or(given["ip"].as_str());
-            let host = named.or_else(|| given.map(str::to_owned))?;
+            let ingress = &service["status"]["loadBalancer"]["ingress"][0];
+            let ingress = ingress["hostname"].as_str().or(ingress["ip"].as_str());
+            let host = configured_host.or_else(|| ingress.map(str::to_owned))?;
             Some(Address { host: Some(host), node: None, port: listener.port.into() })
         }
     }
@@ -127,7 +127,8 @@ fn join(host: &str, port: i64) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Has the kubelets look at a changed file of addresses at once: they do with every change of a pod, else within a minute or two.
+/// Annotates the pods so that kubelets refresh a changed address file immediately. A kubelet refreshes ConfigMap volumes on every
+/// pod change, and otherwise within a minute or two.
 pub(crate) async fn show(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -136,21 +137,21 @@ pub(crate) async fn show(
 ) {
     let config_map = observed.objects.get(&(Kind::ConfigMap, cluster.key.brokers()));
     let file = config_map.and_then(|map| map["data"][ADDRESSES].as_str());
-    // Kubelets may have the former file until the operator has the new one.
+    // Wait until the operator's cache has the new file. Before that, kubelets may still get the old one.
     if addresses.is_empty() || file != Some(&addresses.file()) {
         return;
     }
     let api: Api<Pod> = Api::namespaced(client.clone(), &cluster.key.namespace);
     for id in cluster.ids(Role::Broker) {
         let Some(pod) = observed.pods.get(&(Role::Broker, id)) else { continue };
-        let shown = addresses.of_broker(id);
-        if shown.is_empty() || pod.annotations().get(SHOWN_ANNOTATION) == Some(&shown) {
+        let advertised = addresses.of_broker(id);
+        if advertised.is_empty() || pod.annotations().get(SHOWN_ANNOTATION) == Some(&advertised) {
             continue;
         }
-        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: shown}}});
+        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: advertised}}});
         let name = pod.name_any();
         if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "its address comes later");
+            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot annotate pod; its addresses will be refreshed later");
         }
     }
 }
@@ -180,13 +181,13 @@ mod tests {
     #[test]
     fn brokers_are_reached_where_kubernetes_says_or_the_spec() {
         let node_port = || json!({"spec": {"ports": [{"nodePort": 30123}]}});
-        let given = |ingress| json!({"status": {"loadBalancer": {"ingress": [ingress]}}});
-        for (listener, service, file, shown) in [
+        let load_balancer = |ingress| json!({"status": {"loadBalancer": {"ingress": [ingress]}}});
+        for (listener, service, file, advertised) in [
             ("type: NodePort", node_port(), "0.OUTER=:30123\n", "10.0.0.7:30123"),
             ("type: NodePort, service: {host: k.org}", node_port(), "0.OUTER=k.org:30123\n", "k.org:30123"),
-            ("type: LoadBalancer", given(json!({"ip": "1.2.3.4"})), "0.OUTER=1.2.3.4:9094\n", "1.2.3.4:9094"),
-            ("type: LoadBalancer", given(json!({"ip": "::1"})), "0.OUTER=[::1]:9094\n", "[::1]:9094"),
-            ("type: LoadBalancer", given(json!({"hostname": "a.lb"})), "0.OUTER=a.lb:9094\n", "a.lb:9094"),
+            ("type: LoadBalancer", load_balancer(json!({"ip": "1.2.3.4"})), "0.OUTER=1.2.3.4:9094\n", "1.2.3.4:9094"),
+            ("type: LoadBalancer", load_balancer(json!({"ip": "::1"})), "0.OUTER=[::1]:9094\n", "[::1]:9094"),
+            ("type: LoadBalancer", load_balancer(json!({"hostname": "a.lb"})), "0.OUTER=a.lb:9094\n", "a.lb:9094"),
             (
                 "type: LoadBalancer, service: {host: 'b-{id}.org'}",
                 json!({}),
@@ -196,7 +197,7 @@ mod tests {
         ] {
             let addresses = addresses(listener, service);
             assert_eq!(addresses.file(), file);
-            assert_eq!(addresses.of_listener("outer"), [shown]);
+            assert_eq!(addresses.of_listener("outer"), [advertised]);
         }
         let routed = "type: TLSRoute, tls: true, gateway: {name: g}, service: {host: 'b-{id}.org'}";
         assert_eq!(addresses(routed, json!({})).file(), "0.OUTER=b-0.org:443\n");

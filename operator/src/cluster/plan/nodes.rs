@@ -1,5 +1,5 @@
-//! Which nodes a cluster has while it becomes what its spec says: as many as there shall be, and those that others cannot do
-//! without yet. Pure. Every change of the number of pods comes from here.
+//! Decides which nodes must run while a cluster converges to its spec: the desired nodes, plus those that cannot be removed yet.
+//! Every change in the number of pods is decided here. This module does no I/O.
 
 use milena_protocol::NodeId;
 
@@ -9,23 +9,23 @@ use crate::cluster::validate::{COMBINED_CONTROLLERS, ControllerNodes, ValidatedC
 use crate::crd::Controllers;
 use crate::names::Role;
 
-/// What there is.
+/// The nodes that currently exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Present {
-    /// Pods of brokers.
+    /// Number of broker pods.
     pub(crate) pods: i32,
-    /// Volumes of brokers, which may be left of pods that are gone.
+    /// Number of brokers that have PVCs, including brokers whose pods are gone.
     pub(crate) volumes: i32,
-    /// Pods of controllers.
+    /// Number of dedicated controller pods.
     pub(crate) controllers: i32,
-    /// The brokers can vote.
+    /// True if the brokers also have the controller role.
     pub(crate) combined: bool,
-    /// Brokers that were about to leave, and take no new partitions, are among those from this number on.
+    /// Lowest id of the brokers being removed. Brokers from this id on may be cordoned.
     pub(crate) leaving_from: Option<i32>,
 }
 
 impl Present {
-    /// Whether a node is a pod of the cluster, or was one.
+    /// Returns true if the node is, or was, a pod of this cluster.
     pub(crate) fn has(self, id: NodeId) -> bool {
         let controllers = Role::Controller.first_id();
         (0..self.pods.max(self.volumes)).contains(&id.0)
@@ -33,64 +33,65 @@ impl Present {
     }
 }
 
-/// The cluster with the nodes that it needs now. Where it does not answer, those that there are stay what they are.
+/// Returns `cluster` with the node counts that it needs now. If the cluster does not respond, no existing node is removed or
+/// loses a role.
 pub(crate) fn running(
     cluster: &ValidatedCluster,
-    present: Present,
+    current: Present,
     view: Option<&ClusterView>,
 ) -> ValidatedCluster {
-    // Nobody votes while the quorum has no leader: that says nothing.
+    // An empty voter list only means that the quorum has no leader, so ignore that view.
     let view = view.filter(|view| !view.voters.is_empty());
-    let controller_nodes = controller_nodes(cluster, present, view);
+    let controller_nodes = controller_nodes(cluster, current, view);
     let dedicated = |it: &Controllers| Controllers { replicas: controller_nodes.dedicated, ..it.clone() };
-    // Brokers that cannot leave leave everything as it is.
-    let may_shrink = present.pods <= cluster.brokers || present.leaving_from == Some(cluster.brokers);
+    // Keep the current sizing if the scale-down cannot start.
+    let may_scale_down = current.pods <= cluster.brokers || current.leaving_from == Some(cluster.brokers);
     ValidatedCluster {
-        brokers: brokers(cluster, present, view),
-        sized_for: if may_shrink { cluster.brokers } else { present.pods },
+        brokers: brokers(cluster, current, view),
+        sized_for: if may_scale_down { cluster.brokers } else { current.pods },
         controllers: cluster.controllers.as_ref().map(dedicated),
         controller_nodes,
         ..cluster.clone()
     }
 }
 
-/// What the spec says, and all up to the last one that has replicas or votes.
-fn brokers(cluster: &ValidatedCluster, present: Present, view: Option<&ClusterView>) -> i32 {
-    let most = present.pods.max(present.volumes).max(cluster.brokers);
-    let Some(view) = view else { return present.pods.max(cluster.brokers) };
+/// Returns the broker count: that of the spec, raised to include the highest broker id that still has replicas or is a voter.
+fn brokers(cluster: &ValidatedCluster, current: Present, view: Option<&ClusterView>) -> i32 {
+    let most = current.pods.max(current.volumes).max(cluster.brokers);
+    let Some(view) = view else { return current.pods.max(cluster.brokers) };
     let replicas = view.partitions.iter().flat_map(|partition| &partition.replicas);
-    // The word to a broker to take new partitions again must reach it.
+    // A cordoned broker must keep running, so that the request to uncordon it can reach it.
     let cordoned = view.disks.iter().filter(|(_, disk)| disk.is_cordoned).map(|(id, _)| *id);
-    let ids = replicas.copied().chain(surplus_voters(cluster, view, present)).chain(cordoned);
-    // Others are controllers, or brokers that somebody else runs.
+    let ids = replicas.copied().chain(surplus_voters(cluster, view, current)).chain(cordoned);
+    // Higher ids are controllers, or brokers that this operator does not manage.
     let ids = ids.filter(|id| id.0 < most);
     let needed = ids.map(|id| id.0 + 1).max().unwrap_or(0);
-    // The Services of voters go by the number of brokers: below three they go together.
+    // The voters' Services depend on the broker count, so scaling below three brokers happens in one step.
     let is_small = cluster.brokers < COMBINED_CONTROLLERS
-        && (needed > cluster.brokers || surplus_voters(cluster, view, present).any(|id| id.0 < most));
-    let least = if is_small { present.pods.min(COMBINED_CONTROLLERS) } else { 0 };
+        && (needed > cluster.brokers || surplus_voters(cluster, view, current).any(|id| id.0 < most));
+    let least = if is_small { current.pods.min(COMBINED_CONTROLLERS) } else { 0 };
     needed.max(least).max(cluster.brokers)
 }
 
-/// What the spec says, and those that still vote.
+/// Returns the controllers of the spec, plus the nodes that are still voters.
 fn controller_nodes(
     cluster: &ValidatedCluster,
-    present: Present,
+    current: Present,
     view: Option<&ClusterView>,
 ) -> ControllerNodes {
-    let wanted = cluster.controller_nodes;
+    let desired = cluster.controller_nodes;
     let first = Role::Controller.first_id();
     let Some(view) = view else {
         return ControllerNodes {
-            combined: wanted.combined || present.combined,
-            dedicated: wanted.dedicated.max(present.controllers),
+            combined: desired.combined || current.combined,
+            dedicated: desired.dedicated.max(current.controllers),
         };
     };
     let ids = view.voters.keys().map(|id| id.0);
-    let voting = ids.clone().filter(|id| (first..first + present.controllers).contains(id)).max();
+    let voting = ids.clone().filter(|id| (first..first + current.controllers).contains(id)).max();
     ControllerNodes {
-        combined: wanted.combined || (present.combined && ids.clone().any(|id| id < present.pods)),
-        dedicated: wanted.dedicated.max(voting.map_or(0, |id| id + 1 - first)),
+        combined: desired.combined || (current.combined && ids.clone().any(|id| id < current.pods)),
+        dedicated: desired.dedicated.max(voting.map_or(0, |id| id + 1 - first)),
     }
 }
 

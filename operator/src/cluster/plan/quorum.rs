@@ -1,8 +1,8 @@
-//! Which node votes next in the metadata quorum, or votes no more: view -> step. Pure.
+//! Plans the next voter to add to or remove from the metadata quorum. This module does no I/O.
 //!
-//! One node at a time, and first those that come: a voter that lost its metadata log goes before it comes anew, then the nodes
-//! that shall vote and have caught up are added, then the others are taken out, the active controller last. Every step is
-//! committed by a majority of the voters that remain, so a node that was taken out and kept an old log can elect nobody.
+//! Voters change one at a time, in this order. First, a voter that lost its metadata log is removed, so that it can be added
+//! again. Then the desired voters are added, once they have caught up. Finally, surplus voters are removed, the active controller
+//! last. A majority of the remaining voters commits every step, so a removed node with an old log cannot elect a leader.
 
 use milena_client::admin::NewVoter;
 use milena_protocol::NodeId;
@@ -13,39 +13,39 @@ use super::scale_up::Step;
 use crate::cluster::observe::kafka::{ClusterView, MetadataReplica};
 use crate::cluster::validate::ValidatedCluster;
 
-/// What becomes of the quorum.
+/// The next change to the quorum.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Change {
-    /// What is done now; none while something has to happen by itself.
+    /// The step to execute now, or `None` if the operator must wait.
     pub(crate) step: Option<Step>,
     /// The condition's reason.
     pub(crate) reason: &'static str,
     pub(crate) message: String,
-    /// The node has to restart first.
+    /// True if the node must restart first.
     pub(crate) needs_roll: bool,
 }
 
-/// `None` where the right nodes vote.
+/// Returns the next change, or `None` if the quorum already has the desired voters.
 pub(crate) fn next(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    (pods, present): (&[PodView], Present),
+    (pods, current): (&[PodView], Present),
 ) -> Option<Change> {
-    lost(view).or_else(|| missing(cluster, view, pods)).or_else(|| surplus(cluster, view, present))
+    lost(view).or_else(|| missing(cluster, view, pods)).or_else(|| surplus(cluster, view, current))
 }
 
-/// The voters that are pods of the cluster and shall not vote for good.
+/// Returns the voters that are pods of this cluster but are not desired voters.
 pub(crate) fn surplus_voters(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    present: Present,
+    current: Present,
 ) -> impl Iterator<Item = NodeId> {
-    let wanted = cluster.voters();
-    let ours = view.voters.keys().copied().filter(move |id| present.has(*id));
-    ours.filter(move |id| !wanted.contains(&id.0))
+    let desired = cluster.voters();
+    let ours = view.voters.keys().copied().filter(move |id| current.has(*id));
+    ours.filter(move |id| !desired.contains(&id.0))
 }
 
-/// A voter whose node came back without its metadata log.
+/// Plans the removal of a voter whose node restarted without its metadata log.
 fn lost(view: &ClusterView) -> Option<Change> {
     let is_lost = |(id, voter): &(&NodeId, &MetadataReplica)| {
         let new = view.observers.get(*id).filter(|new| new.caught_up && !voter.caught_up);
@@ -53,11 +53,12 @@ fn lost(view: &ClusterView) -> Option<Change> {
     };
     let (id, voter) = view.voters.iter().find(is_lost)?;
     let step = Step::RemoveVoter { id: *id, directory: voter.directory };
-    let message = format!("node {id} lost its metadata log, and becomes a voter anew");
+    let message = format!("node {id} lost its metadata log and will be added as a voter again");
     Some(Change { step: Some(step), reason: "GrowingQuorum", message, needs_roll: false })
 }
 
-/// The first node that should vote and does not. A pod of an older revision may not be fit for it.
+/// Plans adding the first desired voter that is missing. A pod with an outdated revision must restart first, because it may not
+/// have the controller role.
 fn missing(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> Option<Change> {
     let id = cluster.voters().find(|id| !view.voters.contains_key(&NodeId(*id)))?;
     let is_outdated = pods.iter().any(|pod| pod.id.0 == id && pod.outdated);
@@ -78,9 +79,9 @@ fn missing(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> 
     Some(Change { step, reason, message, needs_roll: false })
 }
 
-/// The next voter that goes, once those that stay are a majority without it.
-fn surplus(cluster: &ValidatedCluster, view: &ClusterView, present: Present) -> Option<Change> {
-    let id = surplus_voters(cluster, view, present).min_by_key(|id| (Some(*id) == view.leader, *id))?;
+/// Plans the removal of the next surplus voter, once a majority of the other voters has caught up.
+fn surplus(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> Option<Change> {
+    let id = surplus_voters(cluster, view, current).min_by_key(|id| (Some(*id) == view.leader, *id))?;
     let reason = "ShrinkingQuorum";
     let others = view.voters.iter().filter(|(other, _)| **other != id);
     let behind = others.clone().filter(|(_, replica)| !replica.caught_up).count();

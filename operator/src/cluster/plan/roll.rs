@@ -1,17 +1,17 @@
-//! Which pods are stopped next, so that they come back with the newest revision. Pure.
+//! Plans a rolling restart: which pods to evict next, so that they restart with the newest revision. This module does no I/O.
 //!
-//! | pods and cluster | next |
+//! | state | action |
 //! |---|---|
-//! | none is outdated | settled |
-//! | one is stopping | wait for it |
-//! | outdated ones do not run, or no pod at all is ready | stop those: they serve nobody |
-//! | a single node | stop it |
-//! | the cluster does not answer | wait |
-//! | an outdated one is not ready, and the cluster can do without it | stop it |
-//! | the cluster grows, and nobody can stand in for a broker yet | wait for that |
-//! | another one that the cluster knows is not ready | wait for it |
-//! | something has not caught up | wait for it |
-//! | else | the outdated ones of one rack that the cluster can do without together, the active controller last |
+//! | no pod is outdated | done |
+//! | a pod is terminating | wait for it |
+//! | outdated pods are not running, or no pod is ready | stop those pods, since they serve no clients |
+//! | the cluster has a single node | stop it |
+//! | the cluster does not respond | wait |
+//! | an outdated pod is not ready and can stop safely | stop it |
+//! | a scale-up is running and no other broker can take over yet | wait for the scale-up |
+//! | another pod of a registered node is not ready | wait for it |
+//! | a replica has not caught up | wait for it |
+//! | otherwise | stop the outdated pods of one rack that can safely stop together, the active controller last |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,42 +26,42 @@ use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::resources::{Budget, CONTAINER};
 use crate::names::Role;
 
-/// Where a roll stands.
+/// The state of a rolling restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Roll {
     /// Every pod has the newest revision.
     Settled,
-    /// Something has to happen by itself first. The reason is the condition's.
+    /// The restart must wait. `reason` is used as the condition's reason.
     Waiting { reason: &'static str, message: String },
     /// These pods may be evicted now.
     Stop { pods: Vec<String> },
 }
 
-/// What matters of a pod.
+/// The state of a pod that a rolling restart depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PodView {
     pub(crate) id: NodeId,
     pub(crate) role: Role,
     pub(crate) name: String,
-    /// Whether it has an older revision than the StatefulSet, or a volume that was given up.
+    /// True if the pod has an older revision than its StatefulSet, or a PVC that is being replaced.
     pub(crate) outdated: bool,
     pub(crate) ready: bool,
-    /// Whether its process runs.
+    /// True if the broker process is running.
     pub(crate) running: bool,
     pub(crate) stopping: bool,
 }
 
-/// The label that the StatefulSet's controller gives to pods.
+/// The pod label in which the StatefulSet controller stores the revision.
 const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// The pods of a cluster; an error while a StatefulSet's controller has not seen the newest spec.
+/// Returns the pods of a cluster. Fails with a waiting state until the StatefulSet controller has observed the newest spec.
 pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
     let mut newest = BTreeMap::new();
     for (role, set) in &observed.stateful_sets {
         newest.insert(*role, newest_revision(set).ok_or_else(applying)?);
     }
     let is_replaced =
-        |node: &(Role, i32)| observed.claims_of(*node).any(|claim| volume_migration::is_replaced(claim));
+        |node: &(Role, i32)| observed.claims_of(*node).any(|pvc| volume_migration::is_replaced(pvc));
     let view = |(node @ (role, id), pod): (&(Role, i32), &std::sync::Arc<Pod>)| {
         let newest = newest.get(role)?;
         Some(PodView {
@@ -80,12 +80,12 @@ pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
 
 fn newest_revision(set: &StatefulSet) -> Option<String> {
     let status = set.status.as_ref()?;
-    let is_seen = status.observed_generation >= set.metadata.generation;
-    status.update_revision.clone().filter(|_| is_seen)
+    let is_observed = status.observed_generation >= set.metadata.generation;
+    status.update_revision.clone().filter(|_| is_observed)
 }
 
-/// `view` is absent where the cluster does not answer; `single` says that it is one node, which nobody can stand in for.
-/// `first` is what has to be done before brokers restart.
+/// Returns the pods to evict next, or the reason to wait. `view` is `None` if the cluster does not respond. `single` is true for
+/// a cluster with one node. `first` describes work that must finish before brokers restart.
 pub(crate) fn next_pods(
     view: Option<&ClusterView>,
     pods: &[PodView],
@@ -99,13 +99,13 @@ pub(crate) fn next_pods(
     if let Some(pod) = pods.iter().find(|pod| pod.stopping) {
         return rolling(format!("{} is stopping", pod.name));
     }
-    let nobody_serves = single || pods.iter().all(|pod| !pod.ready);
-    let idle: Vec<_> = outdated.iter().filter(|pod| nobody_serves || !pod.running).copied().collect();
+    let stop_all = single || pods.iter().all(|pod| !pod.ready);
+    let idle: Vec<_> = outdated.iter().filter(|pod| stop_all || !pod.running).copied().collect();
     if !idle.is_empty() {
         return stop(&idle);
     }
     let Some(view) = view else {
-        return rolling("the cluster does not say whether a broker may stop".to_owned());
+        return rolling("the cluster does not respond, so no broker can be stopped safely".to_owned());
     };
     let is_free = |pod: &&&PodView| !pod.ready && view.hold(&BTreeSet::from([pod.id])).is_none();
     if let Some(down) = outdated.iter().find(is_free) {
@@ -127,7 +127,7 @@ pub(crate) fn next_pods(
     choose(view, &outdated)
 }
 
-/// The first outdated pod that may stop, and those of its rack that may stop with it.
+/// Chooses the first outdated pod that may stop, and the pods of its rack that may stop with it.
 fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
     let is_last = |pod: &&&PodView| Some(pod.id) == view.leader;
     let mut candidates: Vec<_> = outdated.iter().filter(|pod| !is_last(pod)).copied().collect();
@@ -135,11 +135,11 @@ fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
         candidates.extend(outdated);
     }
     let rack_of = |pod: &PodView| view.brokers.get(&pod.id).and_then(|broker| broker.rack.clone());
-    let mut held = None;
+    let mut blocker = None;
     for (at, first) in candidates.iter().enumerate() {
         let mut ids = BTreeSet::from([first.id]);
         if let Some(message) = view.hold(&ids) {
-            held.get_or_insert(format!("{}: {message}", first.name));
+            blocker.get_or_insert(format!("{}: {message}", first.name));
             continue;
         }
         let mut group = vec![*first];
@@ -155,37 +155,38 @@ fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
         }
         return stop(&group);
     }
-    rolling(held.unwrap_or_default())
+    rolling(blocker.unwrap_or_default())
 }
 
-/// How many healthy pods the disruption budgets let go: those of a roll's step, else one where the cluster can do without
-/// any one. New pods that the cluster has not met yet are unavailable without harm.
+/// Returns how many pods the PodDisruptionBudgets allow to be unavailable. During a restart step, this is the number of ready
+/// pods in that step. Otherwise it is one if any single node can stop safely. New pods that have not joined the cluster yet are
+/// added, because their being unavailable does no harm.
 pub(crate) fn budget(view: Option<&ClusterView>, pods: &[PodView], roll: &Roll, single: bool) -> Budget {
     if single {
         return Budget { brokers: 1, controllers: 1 };
     }
-    let spares_any = view.is_some_and(ClusterView::spares_any);
-    let of = |role: Role| {
-        let count = |wanted: &dyn Fn(&PodView) -> bool| {
-            pods.iter().filter(|pod| pod.role == role && wanted(pod)).count()
+    let can_stop_any = view.is_some_and(ClusterView::spares_any);
+    let for_role = |role: Role| {
+        let count = |predicate: &dyn Fn(&PodView) -> bool| {
+            pods.iter().filter(|pod| pod.role == role && predicate(pod)).count()
         };
         let healthy = match roll {
             Roll::Stop { pods: stopped } => count(&|pod| pod.ready && stopped.contains(&pod.name)),
-            _ => usize::from(spares_any),
+            _ => usize::from(can_stop_any),
         };
         let is_new = |pod: &PodView| !pod.ready && view.is_some_and(|view| !view.knows(pod.id));
         if healthy == 0 { 0 } else { healthy + count(&is_new) }
     };
-    Budget { brokers: of(Role::Broker), controllers: of(Role::Controller) }
+    Budget { brokers: for_role(Role::Broker), controllers: for_role(Role::Controller) }
 }
 
 fn stop(pods: &[&PodView]) -> Roll {
     Roll::Stop { pods: pods.iter().map(|pod| pod.name.clone()).collect() }
 }
 
-/// The StatefulSet's controller has not seen the newest spec yet.
+/// Returns the waiting state for a StatefulSet whose controller has not observed the newest spec yet.
 pub(crate) fn applying() -> Roll {
-    Roll::Waiting { reason: "Applying", message: "the changed spec is on its way to the pods".to_owned() }
+    Roll::Waiting { reason: "Applying", message: "the changed spec has not reached the pods yet".to_owned() }
 }
 
 pub(crate) fn rolling(message: String) -> Roll {
@@ -199,7 +200,7 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
     })
 }
 
-/// Whether the broker's process runs, whatever sidecars do; unknown counts as yes where the pod is said to be ready.
+/// Returns true if the broker container is running, regardless of sidecars. A ready pod always counts as running.
 fn is_running(pod: &Pod) -> bool {
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
     let runs = statuses.is_some_and(|all| {

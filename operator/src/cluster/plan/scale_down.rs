@@ -1,15 +1,15 @@
-//! What a cluster needs that shall have fewer brokers: view -> step. Pure; every step is read back from the cluster, so raising
-//! the number again at any moment turns it round.
+//! Plans the next step of a scale-down. This module does no I/O. All progress is read from the cluster, so raising the broker
+//! count at any time reverses the scale-down.
 //!
-//! | a broker that shall go | next |
+//! | state of a broker to remove | action |
 //! |---|---|
-//! | has replicas | it is cordoned, so that no new ones come (KIP-1066), and they move to brokers that stay |
-//! | votes | another one takes its place, or none ([`quorum`]) |
-//! | has none, and a pod | the pod stops ([`super::nodes`]) |
-//! | has neither | the cluster forgets it |
+//! | has replicas | cordon it so that it gets no new ones (KIP-1066), then move them to the remaining brokers |
+//! | is a voter | replace it with another voter, or just remove it ([`quorum`]) |
+//! | has no replicas, but still a pod | stop the pod ([`super::nodes`]) |
+//! | has neither replicas nor a pod | unregister it |
 //!
-//! A partition with more replicas than brokers would remain stops all of it before anything has moved, and so do disks without
-//! room. Only topics of Kafka itself get fewer replicas.
+//! The scale-down does not start if a partition has more replicas than the brokers that would remain, or if the remaining disks
+//! are too small. Only Kafka's internal topics get a lower replication factor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +25,13 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::quantity::shown;
 use crate::replicas::{Assignments, MOVING_MAX, Spread};
 
-/// Topics that a refusal names.
+/// Maximum number of topics listed by name in a message.
 const NAMED_MAX: usize = 3;
 
-/// Where the departure of brokers stands.
+/// The state of a scale-down.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Departure {
-    /// Nothing moves, because this is in the way.
+    /// The scale-down cannot start, for the given reason.
     Refused(String),
     Going {
         step: Option<Step>,
@@ -39,27 +39,27 @@ pub(crate) enum Departure {
     },
 }
 
-/// Lets brokers take new partitions that were about to leave and stay now.
-pub(crate) fn take_back(cluster: &ValidatedCluster, view: &ClusterView, present: Present) -> Option<Step> {
-    let stays = present.leaving_from?..cluster.brokers;
+/// Uncordons the brokers whose removal was cancelled.
+pub(crate) fn take_back(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> Option<Step> {
+    let stays = current.leaving_from?..cluster.brokers;
     let cordoned = view.disks.iter().filter(|(id, disk)| disk.is_cordoned && stays.contains(&id.0));
     let brokers: Vec<_> = cordoned.map(|(id, _)| *id).collect();
     (!brokers.is_empty()).then_some(Step::Cordon { brokers, on: false })
 }
 
-/// The registered brokers that shall go.
-pub(crate) fn leaving(cluster: &ValidatedCluster, view: &ClusterView, present: Present) -> BTreeSet<NodeId> {
-    let ours = cluster.brokers..present.pods.max(present.volumes);
+/// Returns the registered brokers that must be removed.
+pub(crate) fn leaving(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> BTreeSet<NodeId> {
+    let ours = cluster.brokers..current.pods.max(current.volumes);
     view.brokers.keys().filter(|id| ours.contains(&id.0)).copied().collect()
 }
 
-/// `None` where no broker has to go.
+/// Returns the next step of the scale-down, or `None` if no broker must be removed.
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    (pods, present): (&[PodView], Present),
+    (pods, current): (&[PodView], Present),
 ) -> Option<Departure> {
-    let leaving = leaving(cluster, view, present);
+    let leaving = leaving(cluster, view, current);
     if leaving.is_empty() {
         return None;
     }
@@ -68,7 +68,7 @@ pub(crate) fn plan(
     }
     let in_sync = wanted_in_sync(cluster);
     if view.min_in_sync.is_some_and(|count| count > in_sync) {
-        let message = format!("{in_sync} replicas in sync have to suffice");
+        let message = format!("lowering min.insync.replicas to {in_sync}");
         return Some(Departure::Going { step: Some(Step::SetMinInSync(in_sync)), message });
     }
     let (mut assignments, left) = moves(cluster, view, &leaving);
@@ -78,10 +78,10 @@ pub(crate) fn plan(
         disks.map(|(id, _)| *id).collect::<Vec<_>>()
     };
     if left > 0 {
-        let open = cordoned(false);
-        if !open.is_empty() {
-            let message = format!("brokers {names} take no new partitions");
-            return Some(Departure::Going { step: Some(Step::Cordon { brokers: open, on: true }), message });
+        let uncordoned = cordoned(false);
+        if !uncordoned.is_empty() {
+            let message = format!("cordoning brokers {names} so that they get no new partitions");
+            return Some(Departure::Going { step: Some(Step::Cordon { brokers: uncordoned, on: true }), message });
         }
         let moving = view.partitions.iter().filter(|partition| partition.is_moving()).count();
         while assignments.len() > MOVING_MAX.saturating_sub(moving) {
@@ -89,30 +89,31 @@ pub(crate) fn plan(
         }
         let step = (!assignments.is_empty()).then_some(Step::Move(assignments));
         let size = view.room(&leaving).map_or(String::new(), |(size, _)| format!(" ({})", shown(size)));
-        let message = format!("{left} partitions{size} have yet to leave brokers {names}");
+        let message = format!("{left} partitions{size} still have to move off brokers {names}");
         return Some(Departure::Going { step, message });
     }
-    let votes = quorum::surplus_voters(cluster, view, present).next().is_some();
-    if let Some(change) = quorum::next(cluster, view, (pods, present)).filter(|_| votes) {
+    let votes = quorum::surplus_voters(cluster, view, current).next().is_some();
+    if let Some(change) = quorum::next(cluster, view, (pods, current)).filter(|_| votes) {
         return Some(Departure::Going { step: change.step, message: change.message });
     }
-    let closed = cordoned(true);
-    if !closed.is_empty() {
-        // A broker that comes back under its number one day takes partitions again.
+    let still_cordoned = cordoned(true);
+    if !still_cordoned.is_empty() {
+        // Uncordon them, so that a broker that is later added with the same id can receive partitions.
         let message = format!("brokers {names} have no replicas any more");
-        return Some(Departure::Going { step: Some(Step::Cordon { brokers: closed, on: false }), message });
+        return Some(Departure::Going { step: Some(Step::Cordon { brokers: still_cordoned, on: false }), message });
     }
     let has_pod = |id: &NodeId| pods.iter().any(|pod| pod.id == *id);
     let is_gone = |id: &&NodeId| !has_pod(id) && view.brokers.get(id).is_some_and(|broker| broker.fenced);
     let step = leaving.iter().find(is_gone).map(|id| Step::Unregister(*id));
-    Some(Departure::Going { step, message: format!("brokers {names} have no replicas any more, and stop") })
+    Some(Departure::Going { step, message: format!("brokers {names} have no replicas any more and are stopping") })
 }
 
 fn names(brokers: &BTreeSet<NodeId>) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Disks that are too small for what would come, or topics that have more replicas than brokers would remain.
+/// Returns the reason why the scale-down cannot start: the remaining disks are too small, or topics have more replicas than the
+/// brokers that would remain.
 pub(crate) fn obstacle(
     cluster: &ValidatedCluster,
     view: &ClusterView,
@@ -120,26 +121,27 @@ pub(crate) fn obstacle(
 ) -> Option<String> {
     if let Some((size, free)) = view.room(leaving).filter(|(size, free)| size > free) {
         let (names, size, free) = (names(leaving), shown(size), shown(free));
-        return Some(format!("brokers {names} have {size} of records, and the others room for {free}"));
+        return Some(format!("brokers {names} have {size} of records, but the other brokers have only {free} free"));
     }
-    let room = usize::try_from(cluster.brokers).unwrap_or(0);
-    let is_hit = |partition: &&PartitionView| {
+    let remaining_brokers = usize::try_from(cluster.brokers).unwrap_or(0);
+    let has_too_many_replicas = |partition: &&PartitionView| {
         let target = partition.target();
-        let is_own = internal_replicas(cluster, partition).is_none();
-        is_own && target.len() > room && target.iter().any(|id| leaving.contains(id))
+        let is_user_topic = internal_replicas(cluster, partition).is_none();
+        is_user_topic && target.len() > remaining_brokers && target.iter().any(|id| leaving.contains(id))
     };
-    let topics: BTreeSet<_> = view.partitions.iter().filter(is_hit).map(|it| it.topic.as_str()).collect();
+    let topics: BTreeSet<_> = view.partitions.iter().filter(has_too_many_replicas).map(|it| it.topic.as_str()).collect();
     let named: Vec<_> = topics.iter().take(NAMED_MAX).copied().collect();
     let more = match topics.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     (!topics.is_empty()).then(|| {
-        format!("{}{more}: more replicas than the {room} brokers that would remain", named.join(", "))
+        format!("{}{more}: more replicas than the {remaining_brokers} brokers that would remain", named.join(", "))
     })
 }
 
-/// Where replicas go from brokers that leave, and how many partitions still have any there.
+/// Returns new assignments that move replicas off the `leaving` brokers, and the number of partitions that still have replicas on
+/// them.
 fn moves(cluster: &ValidatedCluster, view: &ClusterView, leaving: &BTreeSet<NodeId>) -> (Assignments, usize) {
     let staying: BTreeMap<_, _> = view
         .brokers
@@ -149,23 +151,23 @@ fn moves(cluster: &ValidatedCluster, view: &ClusterView, leaving: &BTreeSet<Node
         .collect();
     let mut spread = Spread::new(&staying, &view.partitions);
     let mut assignments = Assignments::new();
-    let is_there = |partition: &&PartitionView| partition.replicas.iter().any(|id| leaving.contains(id));
-    let there: Vec<_> = view.partitions.iter().filter(is_there).collect();
-    for partition in &there {
+    let is_affected = |partition: &&PartitionView| partition.replicas.iter().any(|id| leaving.contains(id));
+    let affected: Vec<_> = view.partitions.iter().filter(is_affected).collect();
+    for partition in &affected {
         let target = partition.target();
-        let go: Vec<_> = target.iter().filter(|id| leaving.contains(id)).copied().collect();
-        if go.is_empty() {
+        let to_remove: Vec<_> = target.iter().filter(|id| leaving.contains(id)).copied().collect();
+        if to_remove.is_empty() {
             continue;
         }
         let mut without = (*partition).clone();
-        without.removing.extend(go);
+        without.removing.extend(to_remove);
         let count = internal_replicas(cluster, partition).unwrap_or(usize::MAX).min(target.len());
-        // While a broker that stays is away, there may be too few.
+        // There may be too few brokers while one of the remaining brokers is down.
         if let Some(replicas) = spread.resize(&without, count) {
             assignments.insert(partition.key(), replicas);
         }
     }
-    (assignments, there.len())
+    (assignments, affected.len())
 }
 
 #[cfg(test)]

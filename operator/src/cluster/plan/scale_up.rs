@@ -1,10 +1,10 @@
-//! What a cluster whose number of brokers has changed needs next: view -> step. Pure; every step is read back from the cluster.
-//! Brokers that shall go come first (`shrink`). Then:
+//! Plans the next step after the broker count has changed. This module does no I/O; all progress is read from the cluster. A
+//! scale-down comes first (`scale_down`). The remaining steps are, in order:
 //!
-//! 1. the nodes that vote ([`quorum`]);
-//! 2. the replicas of the internal topics, up to the number that the configuration says, never fewer;
-//! 3. `min.insync.replicas`, which the cluster keeps for all brokers once eligible leader replicas are tracked (KIP-966);
-//! 4. replicas of everything, evenly, where `rebalance` is set; else the cluster only says what could move.
+//! 1. Adjust the voters ([`quorum`]).
+//! 2. Raise the replication factor of the internal topics to the configured value. It is never lowered here.
+//! 3. Update `min.insync.replicas`, which is a cluster-wide setting once eligible leader replicas are enabled (KIP-966).
+//! 4. If `rebalance` is set, spread all replicas evenly. Otherwise only report how many partitions could move.
 
 use milena_client::admin::NewVoter;
 use milena_protocol::{NodeId, Uuid};
@@ -18,51 +18,51 @@ use crate::cluster::resources::config::wanted_in_sync;
 use crate::cluster::validate::ValidatedCluster;
 use crate::replicas::{Assignments, MOVING_MAX, Spread, even_out};
 
-/// Replicas of an internal topic, where there are that many brokers.
+/// Replication factor of internal topics, if the cluster has that many brokers.
 const REPLICATION_FACTOR: i32 = 3;
-/// Each internal topic and the key that says how many replicas it has.
+/// Each internal topic with the config key of its replication factor.
 const INTERNAL_TOPICS: [(&str, &str); 3] = [
     ("__consumer_offsets", "offsets.topic.replication.factor"),
     ("__share_group_state", "share.coordinator.state.topic.replication.factor"),
     ("__transaction_state", "transaction.state.log.replication.factor"),
 ];
 
-/// Where a cluster's growth stands.
+/// The next scaling step and the current progress.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Growth {
-    /// What is done now.
+    /// The step to execute now.
     pub(crate) step: Option<Step>,
-    /// What is under way; the reason is the condition's.
+    /// The condition's reason and message while scaling is in progress.
     pub(crate) progress: Option<(&'static str, String)>,
-    /// Why brokers that shall go cannot.
+    /// The reason why a scale-down cannot start.
     pub(crate) refusal: Option<String>,
     pub(crate) balance: Balance,
-    /// Whether it comes before a roll or after it.
+    /// Whether the step runs before or after a rolling restart.
     pub(crate) turn: Turn,
 }
 
-/// Growth and rolls take turns, so that clients notice neither.
+/// The order of a scaling step relative to a rolling restart, chosen so that clients are not disrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// Nobody can stand in for a broker yet: none restarts before that.
+    /// Scale first: no other broker can take over from a restarting broker yet.
     First,
     Whenever,
-    /// Fewer can stand in for each other afterwards.
+    /// Restart first: the cluster has less redundancy after this step.
     Last,
 }
 
 impl Growth {
-    /// What has to be done before brokers restart.
+    /// Describes the work that must finish before brokers restart, if any.
     pub(crate) fn comes_first(&self) -> Option<&str> {
         self.progress.as_ref().filter(|_| self.turn == Turn::First).map(|(_, message)| message.as_str())
     }
 
-    /// Whether nothing is under way.
+    /// Returns true if no scaling or rebalancing is in progress.
     pub(crate) fn is_done(&self) -> bool {
         self.step.is_none() && self.progress.is_none() && !matches!(self.balance, Balance::Moving(_))
     }
 
-    /// The step of a pass whose roll is at `roll`: none beside pods that stop.
+    /// Returns the step if it may run in the given state of the rolling restart. No step runs while pods are being evicted.
     pub(crate) fn step_beside(&self, roll: &Roll) -> Option<&Step> {
         self.step.as_ref().filter(|_| match roll {
             Roll::Settled => true,
@@ -81,29 +81,29 @@ pub(crate) enum Step {
     },
     SetMinInSync(i32),
     Move(Assignments),
-    /// Nothing of these topics moves any more.
+    /// Removes the throttle from topics whose reassignments have finished.
     Unthrottle(Vec<String>),
-    /// Brokers take new partitions, or none.
+    /// Cordons or uncordons brokers. A cordoned broker receives no new partitions.
     Cordon {
         brokers: Vec<NodeId>,
         on: bool,
     },
-    /// A broker that is gone for good.
+    /// Unregisters a permanently removed broker.
     Unregister(NodeId),
 }
 
-/// Whether brokers have about as many replicas.
+/// Whether the replicas are spread evenly across the brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Balance {
     Even,
-    /// On the way there: so many partitions move or are planned to, more may follow.
+    /// A rebalance is running. Holds the number of partitions that are moving or planned; more may follow.
     Moving(usize),
-    /// So many would move first if the spec said so.
+    /// Holds the number of partitions that would move first if `rebalance` were set.
     Offered(usize),
 }
 
-pub(crate) fn plan(cluster: &ValidatedCluster, view: &ClusterView, present: (&[PodView], Present)) -> Growth {
-    match scale_down::plan(cluster, view, present) {
+pub(crate) fn plan(cluster: &ValidatedCluster, view: &ClusterView, current: (&[PodView], Present)) -> Growth {
+    match scale_down::plan(cluster, view, current) {
         None => {}
         Some(Departure::Refused(message)) => {
             return Growth {
@@ -119,8 +119,8 @@ pub(crate) fn plan(cluster: &ValidatedCluster, view: &ClusterView, present: (&[P
             return Growth { step, progress, refusal: None, balance: Balance::Even, turn: Turn::Last };
         }
     }
-    if let Some(step) = scale_down::take_back(cluster, view, present.1) {
-        let progress = Some(("Shrinking", "brokers that were about to leave stay".to_owned()));
+    if let Some(step) = scale_down::take_back(cluster, view, current.1) {
+        let progress = Some(("Shrinking", "cancelling the removal of brokers".to_owned()));
         let balance = Balance::Even;
         return Growth { step: Some(step), progress, refusal: None, balance, turn: Turn::Whenever };
     }
@@ -132,50 +132,52 @@ pub(crate) fn plan(cluster: &ValidatedCluster, view: &ClusterView, present: (&[P
         count if cluster.rebalance => Balance::Moving(count + moving),
         count => Balance::Offered(count),
     };
-    let room = MOVING_MAX.saturating_sub(moving);
-    if let Some(change) = quorum::next(cluster, view, present) {
+    let capacity = MOVING_MAX.saturating_sub(moving);
+    if let Some(change) = quorum::next(cluster, view, current) {
         let progress = Some((change.reason, change.message));
-        let turn =
+        let order =
             if change.needs_roll || view.only_voter().is_none() { Turn::Whenever } else { Turn::First };
-        return Growth { step: change.step, progress, refusal: None, balance, turn };
+        return Growth { step: change.step, progress, refusal: None, balance, turn: order };
     }
-    let (wanted, left) = internal_topics(cluster, view);
+    let (desired, left) = internal_topics(cluster, view);
     if left > 0 {
-        let message = format!("{left} partitions of internal topics get more replicas");
+        let message = format!("{left} partitions of internal topics are getting more replicas");
         let progress = Some(("GrowingInternalTopics", message));
-        return Growth { step: step(wanted, room), progress, refusal: None, balance, turn: Turn::First };
+        return Growth { step: step(desired, capacity), progress, refusal: None, balance, turn: Turn::First };
     }
-    let wanted = wanted_in_sync(cluster);
+    let desired = wanted_in_sync(cluster);
     let step = match view.min_in_sync {
-        Some(count) if count != wanted => Some(Step::SetMinInSync(wanted)),
-        _ if cluster.rebalance => step(moves, room),
+        Some(count) if count != desired => Some(Step::SetMinInSync(desired)),
+        _ if cluster.rebalance => step(moves, capacity),
         _ => None,
     };
     let step = step.or_else(|| unthrottle(cluster, view));
     Growth { step, progress: None, refusal: None, balance, turn: Turn::Whenever }
 }
 
-/// Takes back what a move with a limit has set. Others may throttle topics by hand.
+/// Removes the throttle from topics that no longer move. Does nothing without `moveRate`, because users may throttle topics
+/// manually.
 fn unthrottle(cluster: &ValidatedCluster, view: &ClusterView) -> Option<Step> {
     let is_moving = |topic: &&String| view.partitions.iter().any(|it| it.topic == **topic && it.is_moving());
-    let still: Vec<_> = view.throttled.iter().filter(|topic| !is_moving(topic)).cloned().collect();
-    (cluster.move_rate.is_some() && !still.is_empty()).then_some(Step::Unthrottle(still))
+    let finished: Vec<_> = view.throttled.iter().filter(|topic| !is_moving(topic)).cloned().collect();
+    (cluster.move_rate.is_some() && !finished.is_empty()).then_some(Step::Unthrottle(finished))
 }
 
-fn step(assignments: Assignments, room: usize) -> Option<Step> {
-    let assignments: Assignments = assignments.into_iter().take(room).collect();
+fn step(assignments: Assignments, capacity: usize) -> Option<Step> {
+    let assignments: Assignments = assignments.into_iter().take(capacity).collect();
     (!assignments.is_empty()).then_some(Step::Move(assignments))
 }
 
-/// New replicas for partitions of internal topics that have too few, and how many have too few or are on their way.
+/// Returns new assignments for under-replicated partitions of internal topics, and the number of partitions that need or are
+/// getting more replicas.
 fn internal_topics(cluster: &ValidatedCluster, view: &ClusterView) -> (Assignments, usize) {
     let mut spread = Spread::new(&view.brokers, &view.partitions);
     let mut assignments = Assignments::new();
     let mut left = 0;
     for partition in &view.partitions {
-        let Some(wanted) = internal_replicas(cluster, partition) else { continue };
-        if partition.target().len() < wanted {
-            let Some(replicas) = spread.resize(partition, wanted) else { continue };
+        let Some(desired) = internal_replicas(cluster, partition) else { continue };
+        if partition.target().len() < desired {
+            let Some(replicas) = spread.resize(partition, desired) else { continue };
             left += 1;
             assignments.insert(partition.key(), replicas);
         } else if !partition.adding.is_empty() {
@@ -185,7 +187,7 @@ fn internal_topics(cluster: &ValidatedCluster, view: &ClusterView) -> (Assignmen
     (assignments, left)
 }
 
-/// How many replicas a partition of an internal topic shall have.
+/// Returns the desired replication factor of a partition, or `None` if its topic is not internal.
 pub(crate) fn internal_replicas(cluster: &ValidatedCluster, partition: &PartitionView) -> Option<usize> {
     let (_, key) = INTERNAL_TOPICS.iter().find(|(topic, _)| *topic == partition.topic)?;
     let set = cluster.config.get(*key).and_then(|value| value.trim().parse().ok());

@@ -1,14 +1,14 @@
-//! What the nodes of a cluster speak with each other, and how a cluster that runs moves from plain text to TLS or back. Pure.
+//! Migrates the traffic between the nodes of a running cluster from plaintext to TLS, or back. This module does no I/O.
 //!
-//! | stage | a node accepts | and speaks |
+//! | stage | a node accepts | a node connects with |
 //! |---|---|---|
-//! | plain | plain text | plain text |
-//! | offered | both | plain text |
+//! | plain | plaintext | plaintext |
+//! | offered | both | plaintext |
 //! | spoken | both | TLS |
 //! | required | TLS | TLS |
 //!
-//! Nodes of neighbouring stages understand each other. So each stage comes with an ordinary roll, and the next one once every
-//! pod has it. An annotation of the pods says where they are.
+//! Nodes in adjacent stages can communicate. Each stage is applied with a normal rolling restart, and the next stage starts once
+//! every pod has the current one. A pod annotation records the stage.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use kube::ResourceExt;
 use super::roll::PodView;
 use crate::cluster::observe::ObservedCluster;
 
-/// On a pod: its stage, unless that is plain.
+/// Pod annotation with the pod's stage. It is absent for the plain stage.
 pub(crate) const ENCRYPTION_ANNOTATION: &str = "kafka.milena.dev/encryption";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -33,7 +33,7 @@ pub(crate) enum Encryption {
 impl Encryption {
     const ALL: [Self; 4] = [Self::Plain, Self::Offered, Self::Spoken, Self::Required];
 
-    /// What is written on the pods.
+    /// Returns the value of the pod annotation.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Plain => "plain",
@@ -57,12 +57,13 @@ impl Encryption {
         self != Self::Plain
     }
 
-    /// Whether nodes dial each other by TLS. The operator does as they do: all of them accept it then.
+    /// Returns true if nodes connect to each other with TLS. The operator does the same, because all nodes accept TLS in these
+    /// stages.
     pub(crate) fn is_spoken(self) -> bool {
         self >= Self::Spoken
     }
 
-    /// The neighbour on the way to `target`.
+    /// Returns the next stage in the direction of `target`.
     fn toward(self, target: Self) -> Self {
         let at = Self::ALL.iter().position(|stage| *stage == self).unwrap_or_default();
         match self.cmp(&target) {
@@ -73,32 +74,32 @@ impl Encryption {
     }
 }
 
-/// The stage that the pods shall have now. `pods` is absent while Kubernetes has not seen the newest StatefulSets.
+/// Returns the stage that the pods should have now. `pods` is `None` until Kubernetes has observed the newest StatefulSets.
 pub(crate) fn now(target: Encryption, observed: &ObservedCluster, pods: Option<&[PodView]>) -> Encryption {
-    let of_set = |set: &std::sync::Arc<k8s_openapi::api::apps::v1::StatefulSet>| {
+    let set_stage = |set: &std::sync::Arc<k8s_openapi::api::apps::v1::StatefulSet>| {
         let template = set.spec.as_ref()?.template.metadata.as_ref();
         Some(Encryption::of(template.and_then(|template| template.annotations.as_ref())))
     };
-    let of_sets = observed.stateful_sets.values().filter_map(of_set);
-    let of_pods = observed.pods.values().map(|pod| Encryption::of_pod(pod));
-    // While a StatefulSet is made anew, its pods say it.
+    let set_stages = observed.stateful_sets.values().filter_map(set_stage);
+    let pod_stages = observed.pods.values().map(|pod| Encryption::of_pod(pod));
+    // While a StatefulSet is being recreated, read the stage from its pods.
     let stages: Vec<_> = match observed.stateful_sets.is_empty() {
-        false => of_sets.collect(),
-        true => of_pods.clone().collect(),
+        false => set_stages.collect(),
+        true => pod_stages.clone().collect(),
     };
     let distance = |stage: &Encryption| (*stage as i32 - target as i32).abs();
-    // An operator that was killed may have changed one of two StatefulSets.
-    let Some(present) = stages.into_iter().min_by_key(distance) else { return target };
-    // A single node speaks with nobody else.
+    // The stages differ if the operator was killed after updating only one of the two StatefulSets.
+    let Some(current) = stages.into_iter().min_by_key(distance) else { return target };
+    // A single node has no peers, so it can switch at once.
     if observed.nodes() <= 1 && observed.pods.len() <= 1 {
         return target;
     }
     let count = i32::try_from(observed.pods.len()).unwrap_or(i32::MAX);
-    let have_it = !observed.stateful_sets.is_empty()
+    let all_pods_updated = !observed.stateful_sets.is_empty()
         && observed.nodes() == count
-        && of_pods.into_iter().all(|stage| stage == present);
+        && pod_stages.into_iter().all(|stage| stage == current);
     let is_settled = pods.is_some_and(|pods| pods.iter().all(|pod| !pod.outdated && pod.ready));
-    if have_it && is_settled { present.toward(target) } else { present }
+    if all_pods_updated && is_settled { current.toward(target) } else { current }
 }
 
 #[cfg(test)]
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
     use crate::names::Role;
 
-    /// A cluster whose template has one stage, and whose pods have others.
+    /// Returns a cluster with the given stages for its pod template and its pods.
     fn observed(template: Encryption, pods: &[Encryption]) -> ObservedCluster {
         let annotations = |stage: Encryption| match stage {
             Plain => json!({}),

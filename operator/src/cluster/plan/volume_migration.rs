@@ -1,5 +1,5 @@
-//! Volumes of another storage class, one node after the other: its volume is given up while all others are in sync, the node
-//! comes back with an empty one, and fills it from the others before the next one follows.
+//! Migrates volumes to another storage class, one node at a time. A node's PVCs are deleted while all other nodes are in sync.
+//! The node restarts with empty volumes and replicates its data from the others before the next node follows.
 
 use std::collections::BTreeSet;
 
@@ -17,80 +17,82 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 use crate::report::told;
 
-/// On a claim that the operator gave up: its pod may stop, and the records on the volume go.
+/// Annotation on a PVC that the operator is replacing. Its pod may be stopped, which deletes the records on the volume.
 const REPLACED_ANNOTATION: &str = "kafka.milena.dev/replaced";
-/// Topics that a refusal names.
+/// Maximum number of topics listed by name in a message.
 const NAMED_MAX: usize = 3;
 
-/// Where the change of volumes stands.
+/// The state of a volume migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Refill {
-    /// All volumes are of the class that the spec asks for.
+    /// All volumes have the storage class of the spec.
     Done,
-    /// The volume of this node may be given up now.
+    /// The volumes of this node may be replaced now.
     Next { role: Role, id: i32, message: String },
-    /// Something has to happen first.
+    /// The migration must wait, for the given reason.
     Waiting(String),
-    /// No volume can be given up without a loss.
+    /// Replacing a volume would lose data.
     Refused(String),
 }
 
-/// Whether the operator gave this claim up, and its pod shall stop.
-pub(crate) fn is_replaced(claim: &PersistentVolumeClaim) -> bool {
-    claim.metadata.deletion_timestamp.is_some() && claim.annotations().contains_key(REPLACED_ANNOTATION)
+/// Returns true if the operator has deleted this PVC to replace it, so that its pod must stop.
+pub(crate) fn is_replaced(pvc: &PersistentVolumeClaim) -> bool {
+    pvc.metadata.deletion_timestamp.is_some() && pvc.annotations().contains_key(REPLACED_ANNOTATION)
 }
 
-/// What the spec asks for and a claim has not. The default class is whatever a claim has.
+/// Returns true if the spec sets a storage class other than `class`. If the spec sets none, any class is accepted.
 fn differs(cluster: &ValidatedCluster, role: Role, class: Option<&str>) -> bool {
-    cluster.storage_of(role).storage_class_name.as_deref().is_some_and(|wanted| class != Some(wanted))
+    cluster.storage_of(role).storage_class_name.as_deref().is_some_and(|desired| class != Some(desired))
 }
 
-fn class_of(claim: &PersistentVolumeClaim) -> Option<&str> {
-    claim.spec.as_ref()?.storage_class_name.as_deref()
+fn class_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
+    pvc.spec.as_ref()?.storage_class_name.as_deref()
 }
 
-/// The next node whose volume is of another class. Pure. `view` is absent where nobody can be asked.
+/// Chooses the next node whose volumes have the wrong storage class. Does no I/O. `view` is `None` if there is no cluster to
+/// query.
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     view: Option<&ClusterView>,
 ) -> Refill {
-    let is_old = |(((role, id), _), claim): &(&(Node, i32), &std::sync::Arc<PersistentVolumeClaim>)| {
+    let is_old = |(((role, id), _), pvc): &(&(Node, i32), &std::sync::Arc<PersistentVolumeClaim>)| {
         cluster.roles().any(|it| it == *role)
             && cluster.ids(*role).contains(id)
-            && differs(cluster, *role, class_of(claim))
+            && differs(cluster, *role, class_of(pvc))
     };
     let mut old: Vec<_> = observed.claims.iter().filter(is_old).map(|((node, _), _)| *node).collect();
     old.dedup();
     let Some((role, id)) = old.first().copied() else { return Refill::Done };
     let Some(view) = view else {
-        return Refill::Refused("a single node has nowhere to get its records from again".to_owned());
+        return Refill::Refused("a single node has no other replica to restore its records from".to_owned());
     };
     let ids: Vec<_> = old.iter().map(|(_, id)| id.to_string()).collect();
-    let message = format!("nodes {} have yet to get volumes of another class", ids.join(", "));
+    let message = format!("nodes {} still need volumes of the new storage class", ids.join(", "));
     if let Some(reason) = only_copies(view, NodeId(id)) {
         return Refill::Refused(reason);
     }
-    let obstacle = view.unsettled().or_else(|| view.hold(&BTreeSet::from([NodeId(id)])));
-    match obstacle {
-        Some(obstacle) => Refill::Waiting(format!("{message}: {obstacle}")),
+    let blocker = view.unsettled().or_else(|| view.hold(&BTreeSet::from([NodeId(id)])));
+    match blocker {
+        Some(blocker) => Refill::Waiting(format!("{message}: {blocker}")),
         None => Refill::Next { role, id, message },
     }
 }
 
-/// Lets no pod stop whose volume was given up while something is on it alone: a topic may have come since, or a replica gone.
+/// Postpones stopping a pod whose volume is being replaced while that volume holds the only copy of some data. A topic may have
+/// been created, or a replica lost, since the PVC was deleted.
 pub(crate) fn hold(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
     let Roll::Stop { pods } = &planned else { return planned };
     let is_stopped = |node: &Node| observed.pods.get(node).is_some_and(|pod| pods.contains(&pod.name_any()));
-    let given_up = observed.claims.iter().filter(|(_, claim)| is_replaced(claim)).map(|((node, _), _)| node);
-    let reason = given_up.filter(|node| is_stopped(node)).find_map(|(_, id)| match view {
+    let replaced = observed.claims.iter().filter(|(_, pvc)| is_replaced(pvc)).map(|((node, _), _)| node);
+    let reason = replaced.filter(|node| is_stopped(node)).find_map(|(_, id)| match view {
         Some(view) => only_copies(view, NodeId(*id)),
-        None => Some(format!("the cluster does not say what node {id} alone has")),
+        None => Some(format!("cannot check whether node {id} has the only copy of any data")),
     });
     reason.map_or(planned, rolling)
 }
 
-/// What would be lost with the volume of a node.
+/// Describes the data that would be lost with the volumes of `node`, if any.
 fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
     if view.only_voter() == Some(node) {
         return Some(format!("node {node} is the only one with the cluster's metadata"));
@@ -106,7 +108,7 @@ fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
     (!topics.is_empty()).then(|| format!("node {node} has the only replica of {}{more}", named.join(", ")))
 }
 
-/// Gives the claims of a node up. Kubernetes keeps the volumes until the pod has stopped.
+/// Marks and deletes the PVCs of a node. Kubernetes keeps the volumes until the pod has stopped.
 pub(crate) async fn give_up(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -114,33 +116,33 @@ pub(crate) async fn give_up(
     node: Node,
 ) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for claim in observed.claims_of(node).filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
-        let name = claim.name_any();
-        let mark = json!({"metadata": {"uid": claim.uid(), "annotations": {REPLACED_ANNOTATION: "true"}}});
-        let preconditions = Preconditions { uid: claim.uid(), ..Preconditions::default() };
+    for pvc in observed.claims_of(node).filter(|pvc| pvc.metadata.deletion_timestamp.is_none()) {
+        let name = pvc.name_any();
+        let patch = json!({"metadata": {"uid": pvc.uid(), "annotations": {REPLACED_ANNOTATION: "true"}}});
+        let preconditions = Preconditions { uid: pvc.uid(), ..Preconditions::default() };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        let given_up = match api.patch(&name, &PatchParams::default(), &Patch::Merge(&mark)).await {
+        let result = match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
             Ok(_) => api.delete(&name, &params).await.map(drop),
             Err(error) => Err(error),
         };
-        match given_up {
-            Ok(()) => tracing::info!(cluster = %cluster.key, name, "given up for a volume of another class"),
+        match result {
+            Ok(()) => tracing::info!(cluster = %cluster.key, name, "deleted PVC to change its storage class"),
             Err(error) => {
-                tracing::warn!(cluster = %cluster.key, name, error = told(&error), "the volume was not given up, and is tried again");
+                tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot delete PVC; will retry");
             }
         }
     }
 }
 
-/// Takes away StatefulSets whose claims are to be of another class, and leaves their pods running: the next pass makes them
-/// anew, which take the pods up again. True when there was one.
+/// Deletes the StatefulSets whose PVC template has the wrong storage class, and leaves their pods running. The next reconcile
+/// recreates the StatefulSets, which adopt the pods. Returns true if any StatefulSet needed this.
 pub(crate) async fn renew_sets(
     client: &Client,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
 ) -> bool {
     let api: Api<StatefulSet> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let mut renewed = false;
+    let mut any_outdated = false;
     for (role, set) in
         observed.stateful_sets.iter().filter(|(role, _)| cluster.roles().any(|it| it == **role))
     {
@@ -148,7 +150,7 @@ pub(crate) async fn renew_sets(
         if class.is_none_or(|class| !differs(cluster, *role, class)) {
             continue;
         }
-        renewed = true;
+        any_outdated = true;
         let name = set.name_any();
         let preconditions = Preconditions { uid: set.uid(), ..Preconditions::default() };
         let params = DeleteParams {
@@ -157,13 +159,13 @@ pub(crate) async fn renew_sets(
             ..DeleteParams::default()
         };
         match api.delete(&name, &params).await {
-            Ok(_) => tracing::info!(cluster = %cluster.key, name, "made anew around its pods"),
+            Ok(_) => tracing::info!(cluster = %cluster.key, name, "deleted StatefulSet to recreate it; its pods keep running"),
             Err(error) => {
-                tracing::warn!(cluster = %cluster.key, name, error = told(&error), "the claims stay as they are")
+                tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot delete StatefulSet to change its storage class")
             }
         }
     }
-    renewed
+    any_outdated
 }
 
 #[cfg(test)]
@@ -183,11 +185,11 @@ mod tests {
     }
 
     fn observed(classes: [&str; 3]) -> ObservedCluster {
-        let claim = |(id, class): (i32, &str)| {
-            let claim = json!({"metadata": {"name": "x"}, "spec": {"storageClassName": class}});
-            (((Role::Broker, id), 0), Arc::new(serde_json::from_value(claim).unwrap()))
+        let pvc = |(id, class): (i32, &str)| {
+            let pvc = json!({"metadata": {"name": "x"}, "spec": {"storageClassName": class}});
+            (((Role::Broker, id), 0), Arc::new(serde_json::from_value(pvc).unwrap()))
         };
-        ObservedCluster { claims: (0..).zip(classes).map(claim).collect(), ..ObservedCluster::default() }
+        ObservedCluster { claims: (0..).zip(classes).map(pvc).collect(), ..ObservedCluster::default() }
     }
 
     fn view(replicas: &[i32]) -> ClusterView {
@@ -223,7 +225,7 @@ mod tests {
     #[test]
     fn a_pod_keeps_a_volume_that_became_the_only_one() {
         let pod = json!({"metadata": {"name": "demo-broker-0"}});
-        let claim = json!({"metadata": {
+        let pvc = json!({"metadata": {
             "name": "x",
             "deletionTimestamp": "2026-01-01T00:00:00Z",
             "annotations": {REPLACED_ANNOTATION: "true"},
@@ -232,8 +234,8 @@ mod tests {
         let mut observed = observed(["old"; 3]);
         observed.pods.insert(node, Arc::new(serde_json::from_value(pod).unwrap()));
         let stop = || Roll::Stop { pods: vec!["demo-broker-0".to_owned()] };
-        assert_eq!(hold(stop(), &observed, None), stop(), "its volume stays");
-        observed.claims.insert((node, 0), Arc::new(serde_json::from_value(claim).unwrap()));
+        assert_eq!(hold(stop(), &observed, None), stop(), "its volume is not being replaced");
+        observed.claims.insert((node, 0), Arc::new(serde_json::from_value(pvc).unwrap()));
         assert_eq!(hold(stop(), &observed, Some(&view(&[0, 1]))), stop());
         for view in [Some(&view(&[0])), None] {
             assert!(matches!(hold(stop(), &observed, view), Roll::Waiting { .. }), "{view:?}");
@@ -242,8 +244,8 @@ mod tests {
 
     #[test]
     fn nothing_is_given_up_that_nobody_else_has() {
-        let refusal = "node 0 has the only replica of a".to_owned();
-        assert_eq!(plan(&cluster(), &observed(["old"; 3]), Some(&view(&[0]))), Refill::Refused(refusal));
+        let reason = "node 0 has the only replica of a".to_owned();
+        assert_eq!(plan(&cluster(), &observed(["old"; 3]), Some(&view(&[0]))), Refill::Refused(reason));
         assert!(matches!(plan(&cluster(), &observed(["old"; 3]), None), Refill::Refused(_)));
     }
 }

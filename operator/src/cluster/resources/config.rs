@@ -1,4 +1,4 @@
-//! `server.properties`: one file for all pods of a role. What differs between them is in their environment.
+//! Generates `server.properties`, one file for all pods of a role. Per-pod values are passed as environment variables.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,27 +12,27 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Listener;
 use crate::names::{REPLICATION_PORT, Role};
 
-/// Key in the ConfigMap and file in the pods.
+/// The ConfigMap key, which is also the file name in the pods.
 pub(super) const FILE: &str = "server.properties";
-/// Key and file of the addresses that clients outside are told.
+/// The ConfigMap key and file name of the external addresses.
 pub(crate) const ADDRESSES: &str = "addresses";
-/// Where the first volume is mounted. Logs lie one level below: the root of a volume holds `lost+found`.
+/// Mount path of the first volume. Logs are in a subdirectory, because the root of a volume contains `lost+found`.
 const VOLUME: &str = "/var/lib/milena";
-/// Brokers have as many replicas of what they create themselves as Kafka's documentation advises, where there are that many.
+/// The default replication factor that Kafka's documentation recommends. It is capped at the number of brokers.
 const REPLICATION_FACTOR: i32 = 3;
-/// Replicas that must have a record before `acks=all` is answered, where there are three.
+/// The default `min.insync.replicas` with three or more brokers.
 const MIN_IN_SYNC: i32 = 2;
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-/// The key that names the voters with which a volume without data is formatted.
+/// The config key that lists the voters with which an empty volume is formatted.
 const FIRST_VOTERS_KEY: &str = "initial.controllers";
-/// The roles of a broker that can vote in the metadata quorum.
+/// The `process.roles` of a broker that can be a voter in the metadata quorum.
 const COMBINED: &str = "broker,controller";
 
 pub(super) fn mount_path(volume: i32) -> String {
     if volume == 0 { VOLUME.to_owned() } else { format!("{VOLUME}-{volume}") }
 }
 
-/// Name of a client listener inside Kafka.
+/// Returns the name of a client listener in the broker config.
 pub(crate) fn listener_name(name: &str) -> String {
     name.to_ascii_uppercase()
 }
@@ -48,11 +48,11 @@ pub(super) fn server_properties(cluster: &ValidatedCluster, role: Role) -> Strin
     text
 }
 
-/// What a broker reads when it starts, and never again: a change of it makes no pod new.
+/// Returns the properties that a broker reads only at startup. Changing them does not restart pods.
 ///
-/// The voters with which a volume without data is formatted are those that the quorum began with, however many there are later.
-/// Once several form it, there are none: a node that comes without its data then follows the others, and can neither begin a
-/// quorum of its own nor vote with nothing in its log.
+/// An empty volume is formatted with the quorum's initial voters, even if the quorum has grown since. Once several voters have
+/// formed the quorum, the list is empty. A node that starts without its data then follows the others, and can neither start a
+/// separate quorum nor vote with an empty log.
 pub(super) fn of_start(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
     let port = cluster.layout.controller_port;
     let address = |(role, id)| format!("{}:{port}", cluster.controller_host(role, id));
@@ -66,26 +66,26 @@ pub(super) fn of_start(cluster: &ValidatedCluster, first_voters: &[i32]) -> Stri
     )
 }
 
-/// The first voters that a ConfigMap names.
+/// Reads the initial voters from a ConfigMap.
 pub(crate) fn first_voters(config_map: &Value) -> Option<Vec<i32>> {
     let mut lines = config_map["data"][FILE].as_str()?.lines();
     let voters = lines.find_map(|line| line.strip_prefix(FIRST_VOTERS_KEY)?.strip_prefix('='))?;
     Some(voters.split(',').filter_map(|voter| voter.split_once('@')?.0.parse().ok()).collect())
 }
 
-/// Whether the brokers of a ConfigMap can vote in the metadata quorum.
+/// Returns true if the ConfigMap gives its brokers the controller role.
 pub(crate) fn is_combined(config_map: &Value) -> bool {
     let mut lines = config_map["data"][FILE].as_str().into_iter().flat_map(str::lines);
     lines.any(|line| line == format!("process.roles={COMBINED}"))
 }
 
-/// How many replicas must be in sync for `acks=all`, where a topic says nothing else.
+/// Returns the cluster's default `min.insync.replicas`.
 pub(crate) fn wanted_in_sync(cluster: &ValidatedCluster) -> i32 {
     let set = cluster.config.get(MIN_IN_SYNC_KEY).and_then(|value| value.trim().parse().ok());
     set.unwrap_or(MIN_IN_SYNC.min(cluster.sized_for - 1).max(1))
 }
 
-/// What the spec's `config` may override. It changes only while there are fewer than three brokers.
+/// Returns the defaults that the spec's `config` may override. They depend on the broker count only below three brokers.
 fn defaults(brokers: i32) -> BTreeMap<String, String> {
     let replicas = REPLICATION_FACTOR.min(brokers).to_string();
     let in_sync = MIN_IN_SYNC.min(brokers - 1).max(1);
@@ -98,7 +98,7 @@ fn defaults(brokers: i32) -> BTreeMap<String, String> {
     .map(|key| (key.to_owned(), replicas.clone()))
     .into();
     let mut keys_in_sync = vec!["share.coordinator.state.topic.min.isr", "transaction.state.log.min.isr"];
-    // Consumers that say in which zone they are read there, and pay for no traffic between zones.
+    // Consumers that set `client.rack` fetch from their own zone, which avoids the cost of cross-zone traffic.
     keys.insert("replica.selector.class".to_owned(), RACK_AWARE.to_owned());
     // 1 is Kafka's own default.
     if in_sync > 1 {
@@ -108,7 +108,7 @@ fn defaults(brokers: i32) -> BTreeMap<String, String> {
     keys
 }
 
-/// What describes the cluster that the other objects build.
+/// Returns the keys that the operator manages, because they must match the other generated objects.
 fn owned(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
     let mut listeners = Vec::new();
     if role == Role::Broker {
@@ -119,8 +119,8 @@ fn owned(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
         listeners.push(format!("CONTROLLER://:{controller_port}"));
     }
     if role == Role::Broker {
-        let outer = cluster.listeners.iter();
-        listeners.extend(outer.map(|it| format!("{}://:{}", listener_name(&it.name), it.port)));
+        let client_listeners = cluster.listeners.iter();
+        listeners.extend(client_listeners.map(|it| format!("{}://:{}", listener_name(&it.name), it.port)));
     }
     let volumes = 0..cluster.storage_of(role).volumes;
     let log_dirs: Vec<_> = volumes.map(|volume| format!("{}/data", mount_path(volume))).collect();
@@ -138,15 +138,15 @@ fn owned(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
         keys.push(("advertised.listeners.file".to_owned(), format!("{CONFIG_FOLDER}/{ADDRESSES}")));
     }
     keys.extend(security::keys(cluster, role));
-    if let Some(rule) = &cluster.topic_names {
-        keys.push(("topic.names".to_owned(), rule.pattern.clone()));
-        let words = rule.description.iter().cloned();
+    if let Some(naming) = &cluster.topic_names {
+        keys.push(("topic.names".to_owned(), naming.pattern.clone()));
+        let words = naming.description.iter().cloned();
         keys.extend(words.map(|words| ("topic.names.words".to_owned(), words)));
     }
     keys
 }
 
-/// Where brokers can vote, all of them can: which do, the quorum itself knows.
+/// In combined mode all brokers get the controller role. The quorum itself records which of them are voters.
 fn process_roles(cluster: &ValidatedCluster, role: Role) -> &'static str {
     match role {
         Role::Broker if cluster.controller_nodes.combined => COMBINED,
@@ -155,7 +155,7 @@ fn process_roles(cluster: &ValidatedCluster, role: Role) -> &'static str {
     }
 }
 
-/// A value as a properties file writes it: ASCII, backslashes and leading spaces escaped.
+/// Escapes a value for a properties file: non-ASCII characters, backslashes and a leading space.
 fn escape(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for (at, unit) in value.encode_utf16().enumerate() {

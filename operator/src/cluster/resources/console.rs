@@ -1,4 +1,4 @@
-//! The console: the variables that make brokers serve it, its Service and its route.
+//! Builds the console's environment variables, Service and HTTPRoute.
 
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ pub(super) fn variables(cluster: &ValidatedCluster) -> Vec<Value> {
     variables
 }
 
-/// The Service leads to one broker, because sessions and graphs are in its memory.
+/// Builds the Service and the route. The Service selects one broker, because sessions and graphs are in that broker's memory.
 pub(super) fn objects(cluster: &ValidatedCluster, broker: i32) -> Vec<(Kind, Value)> {
     let Some(console) = &cluster.console else { return Vec::new() };
     let service = json!({"spec": {

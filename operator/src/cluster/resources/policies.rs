@@ -1,12 +1,12 @@
-//! Who may connect to the brokers, and how many of them may be stopped at once.
+//! Builds the NetworkPolicies and PodDisruptionBudgets of a cluster.
 
 use serde_json::{Value, json};
 
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
-/// Clients reach the listeners and everybody the metrics; the inner listeners are for peers and the operator. A policy that
-/// is switched off lets everything in: the operator may not delete it.
+/// Builds the NetworkPolicy of a role. Client listeners and metrics are open to all; internal listeners only to peers and the
+/// operator. A disabled policy allows all traffic, because the operator may not delete it.
 pub(super) fn network(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Value {
     let ingress = match cluster.network_policy.enabled {
         true => ingress(cluster, role, operator_namespace),
@@ -45,8 +45,7 @@ fn ingress(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> 
     ingress
 }
 
-/// How many healthy pods may be stopped by whom it may concern. One that is not healthy anyway may always be evicted, so
-/// that it cannot block a drain.
+/// Builds the PodDisruptionBudget of a role. An unhealthy pod may always be evicted, so that it cannot block a node drain.
 pub(super) fn disruption_budget(key: &ClusterKey, role: Role, unavailable_max: usize) -> Value {
     json!({"spec": {
         "maxUnavailable": unavailable_max,

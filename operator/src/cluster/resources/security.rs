@@ -1,6 +1,6 @@
-//! The keys, volumes and requests that secure the nodes: what listeners speak, who logs in how, who may do what.
+//! Builds the config keys, volumes and cert-manager Certificates for TLS, authentication and authorization.
 //!
-//! A cluster whose nodes and listeners speak plain text has none of it.
+//! A cluster that uses only plaintext needs none of them.
 
 use serde_json::{Value, json};
 
@@ -13,13 +13,13 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{AuthenticationType, Listener};
 use crate::names::{MANAGER, Role};
 
-/// Where the certificates of the nodes are mounted.
+/// Mount path of the node certificates.
 const FOLDER: &str = "/etc/milena-certificates";
-/// Listeners that only nodes and the operator reach.
+/// The listeners that only nodes and the operator connect to.
 const INNER: [&str; 2] = ["REPLICATION", "CONTROLLER"];
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// What each listener speaks, as `listener.security.protocol.map` has it.
+/// Returns the value of `listener.security.protocol.map`.
 pub(super) fn protocols(cluster: &ValidatedCluster) -> String {
     let inner = if cluster.encryption.is_spoken() { "SSL" } else { "PLAINTEXT" };
     let mut protocols: Vec<_> = INNER.iter().map(|name| format!("{name}:{inner}")).collect();
@@ -29,8 +29,8 @@ pub(super) fn protocols(cluster: &ValidatedCluster) -> String {
 }
 
 fn protocol(listener: &Listener) -> &'static str {
-    let has_login = authentication(listener) == Some(AuthenticationType::ScramSha512);
-    match (listener.tls, has_login) {
+    let uses_sasl = authentication(listener) == Some(AuthenticationType::ScramSha512);
+    match (listener.tls, uses_sasl) {
         (false, false) => "PLAINTEXT",
         (true, false) => "SSL",
         (false, true) => "SASL_PLAINTEXT",
@@ -46,7 +46,7 @@ fn folder_of(listener: &Listener) -> String {
     format!("{FOLDER}-{}", listener.name)
 }
 
-/// The keys beside the protocols.
+/// Returns the security config keys other than the protocol map.
 pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
     let mut keys = Vec::new();
     let mut set = |name: String, value: &str| keys.push((name, value.to_owned()));
@@ -55,14 +55,14 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
             set(format!("ssl.{store}.location"), FOLDER);
             set(format!("ssl.{store}.type"), "PEM");
         }
-        // Names come and go with brokers, load balancers and issuers.
+        // Certificate names change when brokers, load balancers or issuers change.
         set("ssl.allow.dn.changes".to_owned(), "true");
         set("ssl.allow.san.changes".to_owned(), "true");
     }
     if cluster.encryption.has_certificates() {
         for listener in INNER.map(str::to_lowercase) {
             set(format!("listener.name.{listener}.ssl.client.auth"), "required");
-            // Nodes dial each other by address. That they are nodes follows from their certificates.
+            // Nodes connect by IP address, so host names cannot be verified. Their certificates identify them as nodes.
             set(format!("listener.name.{listener}.ssl.endpoint.identification.algorithm"), "");
         }
     }
@@ -94,10 +94,11 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
     keys
 }
 
-/// Key and file of the configuration of clients in the pods of brokers: whoever may run commands there is a super user.
+/// The ConfigMap key and file name of the client configuration in broker pods. Any user who can run commands in those pods is a
+/// super user.
 pub(super) const CLIENT: &str = "client.properties";
 
-/// The file of [`CLIENT`], where brokers speak TLS with each other.
+/// Returns the contents of [`CLIENT`] if the brokers connect to each other with TLS.
 pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
     let lines = [
         "security.protocol=SSL".to_owned(),
@@ -108,7 +109,7 @@ pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
     cluster.encryption.is_spoken().then(|| lines.join("\n"))
 }
 
-/// The volumes with certificates, and where they are mounted.
+/// Returns the certificate volumes and their mounts.
 pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Value)> {
     let volume = |name: &str, secret: String, path: &str| {
         let mount = json!({"name": name, "mountPath": path, "readOnly": true});
@@ -126,13 +127,13 @@ pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Val
     volumes
 }
 
-/// What cert-manager is asked for, by name.
+/// Builds the cert-manager Certificates, each with its name.
 pub(super) fn requests(cluster: &ValidatedCluster, addresses: &Addresses) -> Vec<(String, Value)> {
     let request = |listener: &Listener| {
         let issuer = listener.certificate.as_ref()?.issuer_ref.as_ref()?;
         let secret = provided::secret(&cluster.key, listener)?;
         let names = names::of_listener(cluster, &listener.name, addresses);
-        // Load balancers get their addresses later.
+        // The names are empty until the load balancers have their addresses.
         let request = provided::request(&secret, issuer, &names);
         (!names.is_empty()).then(|| (cluster.key.listener(&listener.name), request))
     };

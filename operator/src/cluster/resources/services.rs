@@ -1,4 +1,4 @@
-//! The Services: headless ones (peers), bootstrap (a port for each listener) and one for each broker.
+//! Builds the Services: headless Services for peers, a bootstrap Service with a port per listener, and a Service per broker.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Gateway, Listener, ListenerType};
 use crate::names::{REPLICATION_PORT, Role};
 
-/// Peers and controllers find each other here, ready or not: a quorum forms before anybody is ready.
+/// Builds the headless Service for peer discovery. It includes unready pods, because the quorum must form before any pod is
+/// ready.
 pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
     let mut ports = vec![port("controller", cluster.layout.controller_port)];
     if role == Role::Broker {
@@ -23,7 +24,7 @@ pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
     }})
 }
 
-/// One stable address for the cluster and each of its listeners: any ready broker answers.
+/// Builds the bootstrap Service, which routes each listener to any ready broker.
 pub(super) fn bootstrap(cluster: &ValidatedCluster) -> Value {
     json!({"spec": {
         "type": "ClusterIP",
@@ -32,8 +33,9 @@ pub(super) fn bootstrap(cluster: &ValidatedCluster) -> Value {
     }})
 }
 
-/// One stable address for a broker. While it is not ready, connections are refused at once: one that is forwarded to an
-/// address whose pod is gone would hang for as long as its client has patience, with the broker back long before.
+/// Builds the Service that gives a broker a stable address. While the broker is not ready, clients get "connection refused"
+/// immediately. A connection to the address of a deleted pod would instead hang until the client's timeout, long after the broker
+/// is back.
 pub(super) fn broker(cluster: &ValidatedCluster, ordinal: i32) -> Value {
     json!({"spec": {
         "type": "ClusterIP",
@@ -42,7 +44,8 @@ pub(super) fn broker(cluster: &ValidatedCluster, ordinal: i32) -> Value {
     }})
 }
 
-/// One stable address for a controller, ready or not: a quorum forms before anybody is ready.
+/// Builds the Service that gives a controller a stable address. It includes an unready pod, because the quorum must form before
+/// any pod is ready.
 pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
     json!({"spec": {
         "type": "ClusterIP",
@@ -52,7 +55,7 @@ pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
     }})
 }
 
-/// What leads clients outside to a listener of a broker.
+/// Builds the Service through which external clients reach one listener of a broker.
 pub(super) fn outer(cluster: &ValidatedCluster, id: i32, listener: &Listener) -> Value {
     let options = &listener.service;
     let host = options.host_of(id).unwrap_or_default();
@@ -72,7 +75,7 @@ pub(super) fn outer(cluster: &ValidatedCluster, id: i32, listener: &Listener) ->
     service
 }
 
-/// What leads clients from a Gateway to a listener of a broker, by the name that they dial.
+/// Builds the TLSRoute from a Gateway to one listener of a broker. It matches the host name that clients connect to.
 pub(super) fn route(cluster: &ValidatedCluster, id: i32, listener: &Listener, gateway: &Gateway) -> Value {
     let mut parent = json!({"name": gateway.name});
     set(&mut parent, "namespace", json!(gateway.namespace));

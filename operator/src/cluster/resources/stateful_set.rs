@@ -1,7 +1,8 @@
-//! The StatefulSets: one of the brokers, one of the controllers where they are dedicated.
+//! Builds the StatefulSets: one for the brokers, and one for the dedicated controllers if there are any.
 //!
-//! Pods start in parallel (in order, a quorum would wait for itself) and are replaced by the operator alone
-//! (`OnDelete`), which knows when a broker may stop. Neither selector nor claims carry anything that changes with a version.
+//! Pods start in parallel, because with an ordered start the first pod would wait for a quorum that needs the later ones. Only
+//! the operator replaces pods (`OnDelete`), because it checks when a broker may stop. The selector and the PVC templates contain
+//! nothing that changes between versions.
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -17,24 +18,24 @@ use crate::names::{
     volume_name,
 };
 
-/// User and group of the brokers.
+/// The UID and GID of the broker process.
 const USER: i64 = 10001;
-/// How long a broker may take to stop in order.
+/// Time allowed for a broker's clean shutdown.
 const GRACE_SECONDS: i64 = 60;
-/// How long a broker that stops goes on answering: kube-proxy learns of a deleted pod when the broker does.
+/// How long a stopping broker keeps serving requests. kube-proxy is notified of the pod's deletion no earlier than the broker.
 const LINGER_MS: u32 = 1000;
-/// Where the configuration is mounted.
+/// Mount path of the configuration.
 pub(super) const CONFIG_FOLDER: &str = "/etc/milena";
-/// The pods' annotation that makes a change of the configuration a new revision.
+/// Pod annotation with a hash of the configuration, so that a configuration change creates a new revision.
 const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
 
-/// The variable in which Kubernetes puts the pod's ordinal, which is the node id.
+/// A reference to the variable that holds the pod's ordinal, which is the node id.
 const NODE_ID: &str = "$(KAFKA_NODE_ID)";
 
 pub(super) fn stateful_set(
     cluster: &ValidatedCluster,
     role: Role,
-    around: Surroundings<'_>,
+    context: Surroundings<'_>,
     config_hash: &str,
 ) -> Value {
     let when_deleted = if cluster.delete_claims { "Delete" } else { "Retain" };
@@ -47,7 +48,7 @@ pub(super) fn stateful_set(
         "selector": {"matchLabels": cluster.key.selector(role)},
         "template": {
             "metadata": pod_metadata(cluster, role, config_hash),
-            "spec": pod(cluster, role, around),
+            "spec": pod(cluster, role, context),
         },
     }});
     let storage = cluster.storage_of(role);
@@ -55,8 +56,8 @@ pub(super) fn stateful_set(
         let port = cluster.layout.controller_port.to_string();
         set["metadata"] = json!({"annotations": {CONTROLLER_PORT_ANNOTATION: port}});
     } else {
-        let claims = (0..storage.volumes).map(|volume| claim(cluster, role, around, volume));
-        set["spec"]["volumeClaimTemplates"] = claims.collect();
+        let pvcs = (0..storage.volumes).map(|volume| claim(cluster, role, context, volume));
+        set["spec"]["volumeClaimTemplates"] = pvcs.collect();
     }
     if role.first_id() > 0 {
         set["spec"]["ordinals"] = json!({"start": role.first_id()});
@@ -64,7 +65,7 @@ pub(super) fn stateful_set(
     set
 }
 
-/// The spec's labels and annotations beside ours; ours win.
+/// Merges the spec's labels and annotations with the operator's. The operator's values take precedence.
 fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Value {
     let mut labels = cluster.template.labels.clone();
     labels.extend(cluster.key.labels(role));
@@ -76,7 +77,7 @@ fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Va
     json!({"labels": labels, "annotations": annotations})
 }
 
-fn pod(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Value {
+fn pod(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Value {
     let template = &cluster.template;
     let mut pod = json!({
         "serviceAccountName": cluster.key.brokers(),
@@ -84,7 +85,7 @@ fn pod(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Valu
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": template.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS),
         "securityContext": security_context(cluster),
-        "containers": [container(cluster, role, around)],
+        "containers": [container(cluster, role, context)],
         "volumes": together(volumes(cluster, role), &template.volumes),
     });
     set(&mut pod, "priorityClassName", json!(template.priority_class_name));
@@ -96,13 +97,13 @@ fn pod(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Valu
     pod
 }
 
-/// Whether there is to be one pod of a role.
+/// Returns true if the role has a single pod.
 fn is_alone(cluster: &ValidatedCluster, role: Role) -> bool {
     let count = if role == Role::Broker { cluster.sized_for } else { cluster.replicas(role) };
     count < 2
 }
 
-/// Nodes of their own, where the spec says nothing else and the nodes suffice.
+/// Returns the affinity of the spec. By default, pods prefer to run on separate Kubernetes nodes.
 fn affinity(cluster: &ValidatedCluster, role: Role) -> Value {
     if cluster.template.affinity.is_some() || is_alone(cluster, role) {
         return json!(cluster.template.affinity);
@@ -116,7 +117,7 @@ fn affinity(cluster: &ValidatedCluster, role: Role) -> Value {
     }})
 }
 
-/// Evenly over zones, where the spec says nothing else and the nodes are in any.
+/// Returns the topology spread constraints of the spec. By default, pods are spread evenly across zones where possible.
 fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
     let constraints = &cluster.template.topology_spread_constraints;
     if !constraints.is_empty() || is_alone(cluster, role) {
@@ -130,14 +131,14 @@ fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
     }])
 }
 
-fn container(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Value {
+fn container(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Value {
     let mut container = json!({
         "name": CONTAINER,
         "image": cluster.image,
         "imagePullPolicy": "IfNotPresent",
         "command": ["/usr/bin/milena-broker"],
         "args": [format!("{CONFIG_FOLDER}/{FILE}")],
-        "env": environment(cluster, role, around),
+        "env": environment(cluster, role, context),
         "ports": ports(cluster, role),
         "livenessProbe": probe("/livez", 10, 6),
         "readinessProbe": probe("/readyz", 1, 1),
@@ -160,7 +161,7 @@ fn mounts(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
     mounts
 }
 
-/// The volumes that are no claims.
+/// Returns the volumes that do not come from PVC templates.
 fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
     let storage = cluster.storage_of(role);
     let mut volumes = vec![json!({"name": "config", "configMap": {"name": cluster.key.pods(role)}})];
@@ -170,28 +171,29 @@ fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
     volumes
 }
 
-/// Without a request for memory, a node that runs short of it would evict the brokers first.
+/// Returns the resources of the spec, or default requests. Without a memory request, a node under memory pressure would evict the
+/// brokers first.
 fn resources(cluster: &ValidatedCluster, role: Role) -> Value {
-    let of_controllers = || cluster.controllers.as_ref().and_then(|it| it.resources.as_ref());
-    let (wanted, processor, memory) = match role {
+    let controller_resources = || cluster.controllers.as_ref().and_then(|it| it.resources.as_ref());
+    let (desired, processor, memory) = match role {
         Role::Broker => (cluster.resources.as_ref(), "100m", "512Mi"),
-        Role::Controller => (of_controllers(), "50m", "128Mi"),
+        Role::Controller => (controller_resources(), "50m", "128Mi"),
     };
-    match wanted {
+    match desired {
         None if !cluster.layout.is_first => json!({"requests": {"cpu": processor, "memory": memory}}),
-        wanted => json!(wanted),
+        desired => json!(desired),
     }
 }
 
-/// What differs from pod to pod: Kubernetes puts the ordinal into the addresses.
-fn environment(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>) -> Value {
+/// Returns the environment variables, which hold the per-pod settings. Kubernetes substitutes the ordinal into the addresses.
+fn environment(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Value {
     let label = |name: &str| json!({"fieldRef": {"apiVersion": "v1", "fieldPath": format!("metadata.labels['{name}']")}});
     let value = |name: &str, value: String| json!({"name": name, "value": value});
     let mut variables = vec![
         json!({"name": "KAFKA_NODE_ID", "valueFrom": label("apps.kubernetes.io/pod-index")}),
         json!({"name": "POD_IP", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "status.podIP"}}}),
         value("KAFKA_ADVERTISED_LISTENERS", advertised(cluster, role).join(",")),
-        value("CLUSTER_ID", around.cluster_id.to_owned()),
+        value("CLUSTER_ID", context.cluster_id.to_owned()),
     ];
     if role == Role::Broker {
         variables.push(json!({"name": "KAFKA_BROKER_RACK", "valueFrom": label(ZONE_LABEL)}));
@@ -213,21 +215,22 @@ fn environment(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>)
     together(variables, &cluster.template.env)
 }
 
-/// Ours, and the spec's. The API server refuses one name for two things.
+/// Appends the spec's items to the operator's. The API server rejects duplicate names.
 fn together<T: Serialize>(mut ours: Vec<Value>, theirs: &[T]) -> Value {
     ours.extend(theirs.iter().map(|item| json!(item)));
     Value::Array(ours)
 }
 
-/// Clients are told the Service of the broker, other brokers its present address: they need no DNS, which would lead to the old
-/// address for a while, and the controller can tell by a refused connection that the process is gone.
+/// Returns the advertised listeners. Clients get the broker's Service, and other brokers get its pod IP. Brokers therefore need
+/// no DNS, which would return the old address for a while. A "connection refused" also shows the controller that the process is
+/// gone.
 fn advertised(cluster: &ValidatedCluster, role: Role) -> Vec<String> {
     let mut advertised = Vec::new();
     if role == Role::Broker {
         advertised.push(format!("REPLICATION://[$(POD_IP)]:{REPLICATION_PORT}"));
         let service = cluster.key.service_host(&cluster.key.broker(NODE_ID));
         for listener in &cluster.listeners {
-            // Where the port is one of the node, so is the address; the file of addresses has the port.
+            // A NodePort listener advertises the node's IP. The address file supplies the port.
             let is_at_node = listener.kind == ListenerType::NodePort;
             let host = if is_at_node { "[$(HOST_IP)]" } else { service.as_str() };
             advertised.push(format!("{}://{host}:{}", listener_name(&listener.name), listener.port));
@@ -278,15 +281,16 @@ fn security_context(cluster: &ValidatedCluster) -> Value {
     }
 }
 
-/// The volume tells which cluster it belongs to, and what its quorum began with, to whoever takes it up later.
-fn claim(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>, volume: i32) -> Value {
-    let template = &around.templates[&role];
+/// Builds a PVC template. Its annotations record the cluster id and the initial quorum size for a cluster that adopts the PVC
+/// later.
+fn claim(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>, volume: i32) -> Value {
+    let template = &context.templates[&role];
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": template.size}},
     });
     set(&mut spec, "storageClassName", json!(template.class));
-    let mut annotations = json!({CLUSTER_ID_ANNOTATION: around.cluster_id});
+    let mut annotations = json!({CLUSTER_ID_ANNOTATION: context.cluster_id});
     if template.initial_controllers > 1 {
         annotations[INITIAL_CONTROLLERS_ANNOTATION] = json!(template.initial_controllers.to_string());
     }
@@ -305,7 +309,8 @@ fn claim(cluster: &ValidatedCluster, role: Role, around: Surroundings<'_>, volum
     })
 }
 
-/// Sets a field that is not empty: an empty one would be applied, kept by nobody, and differ for ever.
+/// Sets a field unless `value` is empty. The API server does not store an empty field, so the object would always differ from its
+/// manifest.
 pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
     let is_empty = match &value {
         Value::Null => true,

@@ -1,4 +1,4 @@
-//! What the objects of a cluster must and must not carry.
+//! Tests for the contents of the generated objects.
 
 use super::*;
 use crate::cluster::observe::ObservedCluster;
@@ -33,7 +33,7 @@ fn built(spec: &str) -> Vec<Manifest> {
 
 fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
     let observed = ObservedCluster::default();
-    let around = Surroundings {
+    let context = Surroundings {
         cluster_id: "cluster-id",
         first_voters: &observed.first_voters(cluster, None),
         templates: &observed.templates(cluster),
@@ -42,10 +42,10 @@ fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
         console_broker: 0,
         operator_namespace: "milena-system",
     };
-    build(cluster, around)
+    build(cluster, context)
 }
 
-/// The claims of a StatefulSet of brokers that there is already.
+/// Returns the PVC templates of an existing broker StatefulSet.
 fn templates(size: &str) -> BTreeMap<Role, ClaimTemplate> {
     let template = ClaimTemplate { size: size.to_owned(), class: None, initial_controllers: 1 };
     [(Role::Broker, template)].into()
@@ -65,13 +65,13 @@ fn properties_of(manifests: &[Manifest], map: &str) -> String {
     map["data"]["server.properties"].as_str().unwrap().to_owned()
 }
 
-/// The voters that a volume without data is formatted with.
+/// Returns the voters with which an empty volume is formatted.
 fn first_voters(manifests: &[Manifest], map: &str) -> Option<String> {
     let properties = properties_of(manifests, map);
     properties.lines().find_map(|line| line.strip_prefix("initial.controllers=")).map(str::to_owned)
 }
 
-/// The value of a variable of the pods of a StatefulSet.
+/// Returns an environment variable of the pods of a StatefulSet.
 fn variable(manifests: &[Manifest], set: &str, name: &str) -> Option<Value> {
     let set = find(manifests, Kind::StatefulSet, set);
     let variables = set["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap().clone();
@@ -145,11 +145,11 @@ fn what_cannot_be_changed_later_is_right() {
     assert_eq!(spec["updateStrategy"]["type"], "OnDelete");
     let selector = json!({"kafka.milena.dev/cluster": "demo", "app.kubernetes.io/component": "broker"});
     assert_eq!(spec["selector"]["matchLabels"], selector);
-    let claim = &spec["volumeClaimTemplates"][0];
+    let pvc = &spec["volumeClaimTemplates"][0];
     let annotations =
         json!({"kafka.milena.dev/cluster-id": "cluster-id", "kafka.milena.dev/controller-port": "9090"});
-    assert_eq!(claim["metadata"]["annotations"], annotations);
-    assert_eq!(claim["metadata"]["labels"]["app.kubernetes.io/instance"], Value::Null);
+    assert_eq!(pvc["metadata"]["annotations"], annotations);
+    assert_eq!(pvc["metadata"]["labels"]["app.kubernetes.io/instance"], Value::Null);
     let pod = &spec["template"]["spec"];
     assert_eq!(pod["enableServiceLinks"], false);
     let environment = &pod["containers"][0]["env"];
@@ -163,7 +163,7 @@ fn what_cannot_be_changed_later_is_right() {
     );
 }
 
-/// Another template restarts every broker of every cluster with the next operator: the changelog says so.
+/// A changed pod template restarts every broker when the operator is upgraded, so it needs a changelog entry.
 #[test]
 fn a_single_broker_of_the_first_version_is_built_as_ever() {
     let built = build_alone(&cluster_of("", Layout::FIRST));
@@ -199,8 +199,8 @@ fn three_brokers_are_told_of_each_other() {
     let pod = &set["spec"]["template"]["spec"];
     assert_eq!(pod["topologySpreadConstraints"][0]["whenUnsatisfiable"], "ScheduleAnyway");
     assert!(pod["affinity"]["podAntiAffinity"].is_object());
-    let claim = &set["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"];
-    assert_eq!(claim["kafka.milena.dev/initial-controllers"], "3");
+    let pvc = &set["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"];
+    assert_eq!(pvc["kafka.milena.dev/initial-controllers"], "3");
     for id in 0..3 {
         find(&built, Kind::Service, &format!("demo-broker-{id}"));
     }
@@ -220,7 +220,7 @@ fn the_first_three_of_many_brokers_form_the_quorum_and_more_change_no_pod() {
 #[test]
 fn what_the_quorum_began_with_stays_until_there_are_several_and_no_pod_hears_of_it() {
     let grown = cluster("brokers: 3");
-    let around = Surroundings {
+    let context = Surroundings {
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("1Gi"),
@@ -229,17 +229,17 @@ fn what_the_quorum_began_with_stays_until_there_are_several_and_no_pod_hears_of_
         console_broker: 0,
         operator_namespace: "milena-system",
     };
-    let built = build(&grown, around);
+    let built = build(&grown, context);
     assert_eq!(first_voters(&built, "demo-broker").unwrap(), "0@demo-broker-0-quorum.ns.svc:9090");
     let set = find(&built, Kind::StatefulSet, "demo-broker");
-    let formed = build(&grown, Surroundings { first_voters: &[], ..around });
+    let formed = build(&grown, Surroundings { first_voters: &[], ..context });
     assert_eq!(first_voters(&formed, "demo-broker").unwrap(), "");
     assert_eq!(find(&formed, Kind::StatefulSet, "demo-broker"), set);
     let named = |built: &[Manifest]| config::first_voters(&find(built, Kind::ConfigMap, "demo-broker"));
     assert_eq!((named(&built), named(&formed)), (Some(vec![0]), Some(vec![])));
     let annotations = &set["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"];
     let initial = &annotations["kafka.milena.dev/initial-controllers"];
-    assert_eq!(initial, &Value::Null, "a template of claims is immutable");
+    assert_eq!(initial, &Value::Null, "a PVC template is immutable");
     assert_eq!(find(&built, Kind::PodDisruptionBudget, "demo-broker")["spec"]["maxUnavailable"], 0);
 }
 
@@ -291,8 +291,8 @@ fn a_changed_key_is_a_new_revision_of_the_pods_and_nothing_else_is() {
 fn the_inner_listeners_are_for_peers_and_the_operator() {
     let policy = find(&built("listeners: [{name: a, port: 9092}]"), Kind::NetworkPolicy, "demo-broker");
     let ingress = policy["spec"]["ingress"].as_array().unwrap();
-    let ports = |rule: &Value| {
-        rule["ports"]
+    let ports = |ingress_rule: &Value| {
+        ingress_rule["ports"]
             .as_array()
             .unwrap()
             .iter()
@@ -373,7 +373,7 @@ fn pods_take_what_the_spec_adds() {
 #[test]
 fn a_template_of_claims_keeps_its_size() {
     let cluster = cluster("");
-    let around = Surroundings {
+    let context = Surroundings {
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("512Mi"),
@@ -382,9 +382,9 @@ fn a_template_of_claims_keeps_its_size() {
         console_broker: 0,
         operator_namespace: "milena-system",
     };
-    let set = find(&build(&cluster, around), Kind::StatefulSet, "demo-broker");
-    let claim = &set["spec"]["volumeClaimTemplates"][0];
-    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "512Mi");
+    let set = find(&build(&cluster, context), Kind::StatefulSet, "demo-broker");
+    let pvc = &set["spec"]["volumeClaimTemplates"][0];
+    assert_eq!(pvc["spec"]["resources"]["requests"]["storage"], "512Mi");
 }
 
 #[test]
@@ -401,7 +401,7 @@ fn clients_outside_reach_each_broker_by_its_name() {
     let addresses = Addresses::of(&cluster, &ObservedCluster::default());
     let servers: Vec<_> =
         bootstrap_servers(&cluster, &addresses).into_iter().map(|it| it.bootstrap_servers).collect();
-    assert_eq!(servers, ["demo-bootstrap.ns.svc:9092", ""], "its Services have yet to be made");
+    assert_eq!(servers, ["demo-bootstrap.ns.svc:9092", ""], "the external Services do not exist yet");
 }
 
 #[test]

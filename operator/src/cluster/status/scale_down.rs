@@ -1,4 +1,4 @@
-//! What the status says of brokers that leave: how much has yet to move, and how long that may take. Pure.
+//! Computes the scale-down progress for the status: the data left to move and the estimated time. This module does no I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -10,28 +10,29 @@ use crate::cluster::plan::scale_down;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Leaving;
 
-/// `before` is what the status says already: the time that is left follows from when it began.
+/// Returns the progress of the scale-down. `before` is the previous status, whose start time is used to estimate the remaining
+/// time.
 pub(crate) fn status(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    present: Present,
+    current: Present,
     (before, now): (Option<&Leaving>, Timestamp),
 ) -> Option<Leaving> {
-    // Kept until those that stay after all take new partitions again.
-    if scale_down::take_back(cluster, view, present).is_some() {
+    // After a cancelled scale-down, keep the status until the brokers are uncordoned.
+    if scale_down::take_back(cluster, view, current).is_some() {
         return before.cloned();
     }
-    let leaving = scale_down::leaving(cluster, view, present);
+    let leaving = scale_down::leaving(cluster, view, current);
     if leaving.is_empty() {
         return None;
     }
-    // What came in the way later leaves brokers cordoned, which somebody has to remember.
+    // If a running scale-down becomes blocked, keep the status, because it records which brokers are cordoned.
     if scale_down::obstacle(cluster, view, &leaving).is_some() {
         return before.cloned();
     }
-    let is_there = |id: &NodeId| leaving.contains(id);
-    let there = view.partitions.iter().filter(|partition| partition.replicas.iter().any(is_there));
-    let partitions = i64::try_from(there.count()).unwrap_or(i64::MAX);
+    let is_leaving = |id: &NodeId| leaving.contains(id);
+    let affected = view.partitions.iter().filter(|partition| partition.replicas.iter().any(is_leaving));
+    let partitions = i64::try_from(affected.count()).unwrap_or(i64::MAX);
     if let Some(before) = before.filter(|it| it.from == cluster.brokers && it.partitions == partitions) {
         return Some(before.clone());
     }
@@ -39,8 +40,8 @@ pub(crate) fn status(
     let before = before.filter(|it| it.from == cluster.brokers && it.bytes_at_first >= bytes);
     let (since, bytes_at_first) =
         before.map_or((Time(now), bytes), |it| (it.since.clone(), it.bytes_at_first));
-    let (passed, moved) = (now.as_second() - since.0.as_second(), bytes_at_first - bytes);
-    let seconds_left = (moved > 0).then(|| i128::from(passed) * i128::from(bytes) / i128::from(moved));
+    let (elapsed, moved) = (now.as_second() - since.0.as_second(), bytes_at_first - bytes);
+    let seconds_left = (moved > 0).then(|| i128::from(elapsed) * i128::from(bytes) / i128::from(moved));
     let seconds_left = seconds_left.and_then(|seconds| i64::try_from(seconds).ok());
     Some(Leaving { from: cluster.brokers, partitions, bytes, seconds_left, since, bytes_at_first })
 }
@@ -59,7 +60,7 @@ mod tests {
     const PRESENT: Present =
         Present { pods: 2, volumes: 2, controllers: 0, combined: true, leaving_from: Some(1) };
 
-    /// A broker stays, and another one has these partitions of a kilobyte each.
+    /// Returns a view in which broker 0 stays and broker 1 holds `partitions` partitions of 1 KiB each.
     fn view(partitions: i32) -> ClusterView {
         let partition =
             |index| PartitionView { index, replicas: vec![NodeId(1)], ..PartitionView::default() };
@@ -102,9 +103,9 @@ mod tests {
         assert_eq!(
             status(&cluster(1), &wide, PRESENT, (Some(&half), at(175))),
             Some(half.clone()),
-            "refused"
+            "a blocked scale-down keeps its status"
         );
-        assert_eq!(status(&cluster(1), &wide, PRESENT, (None, at(175))), None, "nothing had begun");
+        assert_eq!(status(&cluster(1), &wide, PRESENT, (None, at(175))), None, "the scale-down never started");
         let mut open = view(2);
         open.disks.clear();
         assert_eq!(status(&cluster(2), &open, PRESENT, (None, at(190))), None);

@@ -1,26 +1,27 @@
-//! Whether a cluster has a console, and at which listener its users act.
+//! Decides whether a cluster has a console, and which listener the console uses for its users.
 
 use super::Refusal;
 use crate::cluster::validate::layout::Layout;
 use crate::crd::{AuthenticationType, Console, Listener};
 use crate::names::CONSOLE_PORT;
 
-/// The console with its listener filled in. A spec that is silent gets one if one is possible, unless version 0.1.0 made the cluster.
+/// Returns the console settings with the listener filled in. If the spec has no `console`, it is enabled where possible, except
+/// in clusters created by version 0.1.0.
 pub(super) fn console(
-    wanted: Option<&Console>,
+    desired: Option<&Console>,
     listeners: &[Listener],
     layout: Layout,
 ) -> Result<Option<Console>, Refusal> {
-    match wanted {
+    match desired {
         None => Ok(settled(Console::default(), listeners).ok().filter(|_| !layout.is_first)),
         Some(Console { enabled: Some(false), .. }) => Ok(None),
-        Some(wanted) => settled(wanted.clone(), listeners).map(Some).map_err(Refusal::InvalidConsole),
+        Some(desired) => settled(desired.clone(), listeners).map(Some).map_err(Refusal::InvalidConsole),
     }
 }
 
 fn settled(console: Console, listeners: &[Listener]) -> Result<Console, String> {
     if let Some(listener) = listeners.iter().find(|listener| listener.port == CONSOLE_PORT) {
-        return Err(format!("it needs port {CONSOLE_PORT}, which the listener {} has", listener.name));
+        return Err(format!("it needs port {CONSOLE_PORT}, which is used by the listener {}", listener.name));
     }
     let authentication = |listener: &Listener| listener.authentication.as_ref().map(|it| it.kind);
     let usable = listeners.iter().filter(|listener| {
@@ -45,7 +46,7 @@ mod tests {
         let (open, scram) =
             ("{name: open, port: 9092}", "{name: scram, port: 9094, authentication: {type: scram-sha-512}}");
         let mutual = "{name: mutual, port: 9093, tls: true, authentication: {type: tls}}";
-        for (wanted, listeners, expected) in [
+        for (desired, listeners, expected) in [
             ("null", [mutual, open, scram].join(","), Ok(Some("scram"))),
             ("{listener: open}", [open, scram].join(","), Ok(Some("open"))),
             ("{enabled: false}", open.to_owned(), Ok(None)),
@@ -54,11 +55,11 @@ mod tests {
             ("{}", mutual.to_owned(), Err("InvalidConsole")),
             ("{listener: other}", open.to_owned(), Err("InvalidConsole")),
         ] {
-            let spec: Option<Console> = serde_saphyr::from_str(wanted).unwrap();
+            let spec: Option<Console> = serde_saphyr::from_str(desired).unwrap();
             let parsed: Vec<Listener> = serde_saphyr::from_str(&format!("[{listeners}]")).unwrap();
             let found = console(spec.as_ref(), &parsed, Layout::of_new(&[]));
             let found = found.as_ref().map(|it| it.as_ref()?.listener.as_deref()).map_err(Refusal::reason);
-            assert_eq!(found, expected, "{wanted} with {listeners}");
+            assert_eq!(found, expected, "{desired} with {listeners}");
         }
     }
 }

@@ -1,49 +1,49 @@
-//! What an operator decides when it makes a cluster, and what no later operator can change: the metadata quorum records the
-//! addresses of its voters, and templates of claims are immutable. An annotation of the claims says it.
+//! Settings that are chosen when a cluster is created and can never change, because the metadata quorum stores its voters'
+//! addresses and PVC templates are immutable. An annotation on the PVCs records the choice.
 //!
-//! | | clusters of version 0.1.0 | later ones |
+//! | | clusters created by version 0.1.0 | newer clusters |
 //! |---|---|---|
-//! | port of the controllers | 9093 | 9090, or 9093 where a listener has 9090 |
-//! | a controller is reached at | the name of its pod | a Service of its own |
-//! | claims carry the label by which Argo CD finds what it may delete | yes | no |
-//! | pods request processor and memory where the spec does not | no | yes |
+//! | controller port | 9093 | 9090, or 9093 if a listener uses 9090 |
+//! | controller address | the pod's DNS name | one Service per controller |
+//! | PVCs have the label that Argo CD uses for pruning | yes | no |
+//! | pods have default CPU and memory requests | no | yes |
 
 use std::collections::BTreeMap;
 
 use crate::crd::Listener;
 use crate::names::{HTTP_PORT, REPLICATION_PORT};
 
-/// On a claim: the port of the controllers, in clusters that are younger than version 0.1.0.
+/// PVC annotation with the controller port. Clusters created by version 0.1.0 do not have it.
 pub(crate) const CONTROLLER_PORT_ANNOTATION: &str = "kafka.milena.dev/controller-port";
-/// Strimzi keeps this port for itself, too: no client of a cluster that comes from there uses it.
+/// Strimzi also reserves this port, so no client of a cluster that migrates from Strimzi uses it.
 const CONTROLLER_PORT: i32 = 9090;
 const FIRST_CONTROLLER_PORT: i32 = 9093;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Layout {
-    /// Listener of the metadata quorum.
+    /// Port of the metadata quorum's listener.
     pub(crate) controller_port: i32,
-    /// The cluster was made by version 0.1.0.
+    /// True if the cluster was created by version 0.1.0.
     pub(crate) is_first: bool,
 }
 
 impl Layout {
     pub(crate) const FIRST: Self = Self { controller_port: FIRST_CONTROLLER_PORT, is_first: true };
 
-    /// Of a cluster that has yet to be made.
+    /// Chooses the layout of a new cluster.
     pub(crate) fn of_new(listeners: &[Listener]) -> Self {
         let is_taken = listeners.iter().any(|listener| listener.port == CONTROLLER_PORT);
         let controller_port = if is_taken { FIRST_CONTROLLER_PORT } else { CONTROLLER_PORT };
         Self { controller_port, is_first: false }
     }
 
-    /// Of a cluster whose claims have these annotations.
+    /// Reads the layout of an existing cluster from its PVC annotations.
     pub(crate) fn of_claims(annotations: &BTreeMap<String, String>) -> Self {
         let port = annotations.get(CONTROLLER_PORT_ANNOTATION).and_then(|port| port.parse().ok());
         port.map_or(Self::FIRST, |controller_port| Self { controller_port, is_first: false })
     }
 
-    /// Ports that no listener of clients can have.
+    /// Returns the ports that client listeners must not use.
     pub(crate) fn reserved_ports(self) -> [i32; 3] {
         [REPLICATION_PORT, self.controller_port, HTTP_PORT]
     }

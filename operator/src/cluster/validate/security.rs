@@ -1,4 +1,4 @@
-//! What a spec may say of security. Pure.
+//! Validates the security settings of a spec. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -7,9 +7,9 @@ use crate::cluster::plan::tls_migration::Encryption;
 use crate::cluster::validate::layout::Layout;
 use crate::crd::{KafkaClusterSpec, Listener};
 
-/// A key of the authorizer, which no broker key is.
+/// This key belongs to the authorizer, so it is not in the table of broker config keys.
 pub(super) const OPEN_WITHOUT_RULES: &str = "allow.everyone.if.no.acl.found";
-/// Beginnings of keys that the operator writes itself, for all listeners or for one.
+/// Prefixes of the keys that the operator sets, globally or per listener.
 const OWNED: [&str; 11] = [
     "authorizer.",
     "sasl.enabled.mechanisms",
@@ -23,23 +23,24 @@ const OWNED: [&str; 11] = [
     "super.users",
     "tls.optional.listeners",
 ];
-/// Of listeners that are for nodes alone.
+/// The internal listeners, all of whose keys are reserved for the operator.
 const OWNED_LISTENERS: [&str; 2] = ["controller", "replication"];
 
-/// Whether a key is the operator's own.
+/// Returns true if the key is reserved for the operator.
 pub(super) fn is_owned(key: &str) -> bool {
-    let of_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
-    let (listener, key) = of_listener.unwrap_or(("", key));
+    let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let (listener, key) = listener_key.unwrap_or(("", key));
     OWNED_LISTENERS.contains(&listener.to_ascii_lowercase().as_str())
         || OWNED.iter().any(|owned| key.starts_with(owned))
 }
 
-/// What the nodes shall speak with each other. Access control tells nodes from others by their certificates.
+/// Returns the target TLS stage of the traffic between nodes. Authorization needs TLS, because it identifies nodes by their
+/// certificates.
 pub(super) fn encryption(spec: &KafkaClusterSpec, layout: Layout) -> Result<Encryption, Refusal> {
     let is_needed = spec.authorization.is_some();
     match spec.node_tls {
         Some(false) if is_needed => {
-            let message = "nodes need certificates, and nodeTls is false";
+            let message = "it needs TLS between the nodes, but nodeTls is false";
             Err(Refusal::InvalidAuthorization(message.to_owned()))
         }
         Some(false) => Ok(Encryption::Plain),
@@ -50,14 +51,14 @@ pub(super) fn encryption(spec: &KafkaClusterSpec, layout: Layout) -> Result<Encr
 
 pub(super) fn super_users(spec: &KafkaClusterSpec) -> Result<Option<Vec<String>>, Refusal> {
     let Some(authorization) = &spec.authorization else { return Ok(None) };
-    let is_wrong = |user: &&String| user.trim() != *user || user.contains([';', '\n', '\r']);
-    match authorization.super_users.iter().find(is_wrong) {
-        Some(user) => Err(Refusal::InvalidAuthorization(format!("{user:?} is not the name of a user"))),
+    let is_invalid = |user: &&String| user.trim() != *user || user.contains([';', '\n', '\r']);
+    match authorization.super_users.iter().find(is_invalid) {
+        Some(user) => Err(Refusal::InvalidAuthorization(format!("{user:?} is not a valid user name"))),
         None => Ok(Some(authorization.super_users.clone())),
     }
 }
 
-/// Names must fit into a certificate.
+/// Checks that a listener's alternative names are valid in a certificate.
 pub(super) fn check_listener(listener: &Listener) -> Result<(), Refusal> {
     let is_host = |name: &str| {
         let labels = name.strip_prefix("*.").unwrap_or(name).split('.');

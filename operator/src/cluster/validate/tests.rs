@@ -1,4 +1,4 @@
-//! Tables: clusters in YAML -> what is built, or why not.
+//! Table tests: a spec in YAML is either accepted or rejected with a specific error.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn config_is_text_in_the_end() {
 
 #[test]
 fn what_slips_past_admission_is_refused_by_name() {
-    for (spec, reason, told) in [
+    for (spec, reason, expected) in [
         ("brokers: 0", "InvalidBrokers", "brokers: 0 is not between 1 and 1000"),
         ("brokers: 1001", "InvalidBrokers", "1001"),
         ("brokers: 3, controllers: {replicas: 2, storage: {size: 1Gi}}", "InvalidControllers", "odd"),
@@ -86,9 +86,9 @@ fn what_slips_past_admission_is_refused_by_name() {
         } else {
             check(&spec)
         };
-        let refusal = parsed.unwrap_err();
-        assert_eq!(refusal.reason(), reason, "{spec}");
-        assert!(refusal.to_string().contains(told), "{spec}: {refusal}");
+        let error = parsed.unwrap_err();
+        assert_eq!(error.reason(), reason, "{spec}");
+        assert!(error.to_string().contains(expected), "{spec}: {error}");
     }
 }
 
@@ -109,26 +109,26 @@ fn the_first_one_to_three_brokers_vote_or_the_dedicated_controllers() {
 #[test]
 fn a_cluster_that_is_made_again_takes_up_all_volumes_or_none() {
     let dedicated = "brokers: 3, controllers: {storage: {size: 1Gi}}";
-    for (spec, brokers, controllers, refused) in [
+    for (spec, brokers, controllers, mismatch) in [
         ("brokers: 3", 0, 0, None),
         ("brokers: 3", 3, 0, None),
         ("brokers: 5", 3, 0, None),
         ("brokers: 3", 5, 0, Some((Role::Broker, 5, 3))),
         (dedicated, 3, 3, None),
         (dedicated, 0, 0, None),
-        // The former quorum is on the volumes of the brokers.
+        // The metadata of the earlier quorum is on the brokers' volumes.
         (dedicated, 3, 0, Some((Role::Controller, 0, 3))),
         (dedicated, 3, 5, Some((Role::Controller, 5, 3))),
         ("brokers: 3", 3, 3, Some((Role::Controller, 3, 0))),
     ] {
         let left = |role| if role == Role::Broker { brokers } else { controllers };
-        let refusal = refused.map(|(role, has, wants)| Refusal::EarlierVolumes {
+        let error = mismatch.map(|(role, has, wants)| Refusal::EarlierVolumes {
             cluster: "demo".to_owned(),
             role,
             has,
             wants,
         });
-        assert_eq!(may_take_up(&check(spec).unwrap(), left).err(), refusal, "{spec} {brokers} {controllers}");
+        assert_eq!(may_take_up(&check(spec).unwrap(), left).err(), error, "{spec} {brokers} {controllers}");
     }
 }
 
@@ -141,13 +141,13 @@ fn names_that_no_service_can_have_are_refused() {
         validate(&cluster, "image", Layout::of_new(&[]))
     };
     assert!(check("demo").is_ok());
-    let refusal = check(&"x".repeat(40)).unwrap_err();
-    assert!(refusal.to_string().ends_with("give abcdefghijklmno a shorter name"), "{refusal}");
+    let error = check(&"x".repeat(40)).unwrap_err();
+    assert!(error.to_string().ends_with("give abcdefghijklmno a shorter name"), "{error}");
 }
 
 #[test]
 fn what_secures_a_cluster_is_the_operators_or_right() {
-    for (spec, reason, told) in [
+    for (spec, reason, expected) in [
         (
             "brokers: 1, config: {listener.name.a.ssl.keystore.location: /k}",
             "OperatorOwnedKey",
@@ -167,9 +167,9 @@ fn what_secures_a_cluster_is_the_operators_or_right() {
             "neither a host name nor an address",
         ),
     ] {
-        let refusal = check(spec).unwrap_err();
-        assert_eq!(refusal.reason(), reason, "{spec}");
-        assert!(refusal.to_string().contains(told), "{spec}: {refusal}");
+        let error = check(spec).unwrap_err();
+        assert_eq!(error.reason(), reason, "{spec}");
+        assert!(error.to_string().contains(expected), "{spec}: {error}");
     }
     check("brokers: 1, config: {ssl.enabled.protocols: TLSv1.3, allow.everyone.if.no.acl.found: true}")
         .unwrap();

@@ -1,4 +1,4 @@
-//! Tables: what is wanted and what there is -> what is done.
+//! Table tests: the desired and observed state of a topic determine the actions.
 
 use milena_protocol::NodeId;
 use serde_json::json;
@@ -27,16 +27,16 @@ fn partition(index: i32, replicas: &[i32]) -> PartitionView {
     PartitionView { topic, index, replicas, isr, ..PartitionView::default() }
 }
 
-/// A plan in a cluster of one broker.
+/// Plans for a single-broker cluster.
 fn plan(
-    wanted: &ValidatedTopic,
+    desired: &ValidatedTopic,
     observed: Option<&ObservedTopic>,
     applied: &[String],
 ) -> Result<Vec<Action>, Refusal> {
-    super::plan(wanted, observed, applied, None)
+    super::plan(desired, observed, applied, None)
 }
 
-/// A plan for a number of replicas in a cluster of several brokers.
+/// Plans a replication factor change in a cluster with several brokers.
 fn resized(brokers: i32, wants: i32, partitions: &[PartitionView]) -> Result<Vec<Action>, Refusal> {
     let brokers = (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect();
     let mut spread = Spread::new(&brokers, partitions);
@@ -77,10 +77,10 @@ fn a_topic_as_wanted_needs_nothing() {
 #[test]
 fn partitions_grow_and_never_shrink() {
     assert_eq!(plan(&wanted(5, &[]), Some(&observed(3, &[])), &[]), Ok(vec![Action::Grow(5)]));
-    let refusal = plan(&wanted(2, &[]), Some(&observed(3, &[])), &[]).unwrap_err();
-    assert_eq!(refusal, Refusal::PartitionDecrease { has: 3, wants: 2 });
+    let rejection = plan(&wanted(2, &[]), Some(&observed(3, &[])), &[]).unwrap_err();
+    assert_eq!(rejection, Refusal::PartitionDecrease { has: 3, wants: 2 });
     assert_eq!(
-        refusal.to_string(),
+        rejection.to_string(),
         "partitions can grow but never shrink: the topic has 3, the spec asks for 2"
     );
 }
@@ -88,20 +88,20 @@ fn partitions_grow_and_never_shrink() {
 #[test]
 fn a_replication_factor_that_differs_is_changed_only_when_the_spec_names_one() {
     let mut topic = wanted(1, &[]);
-    let there = ObservedTopic { partitions: vec![partition(0, &[0, 1])], ..observed(1, &[]) };
-    assert_eq!(plan(&topic, Some(&there), &[]), Ok(vec![]));
+    let existing = ObservedTopic { partitions: vec![partition(0, &[0, 1])], ..observed(1, &[]) };
+    assert_eq!(plan(&topic, Some(&existing), &[]), Ok(vec![]));
     topic.replication_factor = Some(3);
-    assert_eq!(plan(&topic, Some(&there), &[]), Err(Refusal::ReplicationFactorChange { has: 2, wants: 3 }));
+    assert_eq!(plan(&topic, Some(&existing), &[]), Err(Refusal::ReplicationFactorChange { has: 2, wants: 3 }));
 }
 
 #[test]
 fn replicas_are_added_and_taken_away_partition_by_partition() {
     let partitions = [partition(0, &[0]), partition(1, &[1, 2, 0]), partition(2, &[2])];
-    let Ok(actions) = resized(3, 3, &partitions) else { panic!("refused") };
+    let Ok(actions) = resized(3, 3, &partitions) else { panic!("the plan was rejected") };
     let [Action::Move(moves)] = actions.as_slice() else { panic!("{actions:?}") };
     assert_eq!(moves.len(), 2, "the second has three already: {moves:?}");
     assert!(moves.values().all(|replicas| replicas.len() == 3));
-    let Ok(actions) = resized(3, 1, &partitions) else { panic!("refused") };
+    let Ok(actions) = resized(3, 1, &partitions) else { panic!("the plan was rejected") };
     let [Action::Move(moves)] = actions.as_slice() else { panic!("{actions:?}") };
     assert_eq!(moves.values().collect::<Vec<_>>(), [&vec![NodeId(1)]]);
 }
@@ -121,9 +121,9 @@ fn what_moves_is_let_finish() {
 
 #[test]
 fn brokers_that_take_no_part_yet_are_waited_for() {
-    let refusal = resized(2, 3, &[partition(0, &[0])]).unwrap_err();
-    assert!(refusal.passes());
-    assert_eq!(refusal.to_string(), "replicationFactor: 3 needs as many brokers, 2 take part now");
+    let rejection = resized(2, 3, &[partition(0, &[0])]).unwrap_err();
+    assert!(rejection.passes());
+    assert_eq!(rejection.to_string(), "replicationFactor: 3 needs as many brokers, 2 take part now");
     let brokers = [(NodeId(0), BrokerView::default())].into();
     let mut new = wanted(1, &[]);
     new.initial_replication_factor = 3;
@@ -144,30 +144,30 @@ fn a_topic_is_created_while_a_broker_is_away() {
 #[test]
 fn configuration_moves_only_the_keys_that_the_resource_sets_or_has_set() {
     let applied = ["segment.ms".to_owned(), "flush.ms".to_owned()];
-    for (config, there, expected) in [
-        // Set again after drift; a key of somebody else stays.
+    for (config, existing, expected) in [
+        // A drifted key is set again. A key that the resource does not manage is kept.
         (
             vec![("retention.ms", "1")],
             vec![("retention.ms", "2"), ("max.message.bytes", "5")],
             vec![("retention.ms", set("1"))],
         ),
-        // Not set on the topic, even if the default were the same.
+        // A key that is not set on the topic is set, even if the default has the same value.
         (vec![("retention.ms", "1")], vec![], vec![("retention.ms", set("1"))]),
-        // Left the spec: taken back where it is still set.
+        // A key that was removed from the spec is reset if it is still set.
         (vec![], vec![("segment.ms", "7")], vec![("segment.ms", ConfigChange::Delete)]),
         (vec![("segment.ms", "7")], vec![("segment.ms", "7")], vec![]),
-        // Kafka's spelling is not drift.
+        // Kafka's normalised form of a value is not drift.
         (vec![("cleanup.policy", "compact, delete")], vec![("cleanup.policy", "compact,delete")], vec![]),
         (vec![("preallocate", "True")], vec![("preallocate", "true")], vec![]),
         (vec![("min.cleanable.dirty.ratio", "1")], vec![("min.cleanable.dirty.ratio", "1.0")], vec![]),
     ] {
-        let actions = plan(&wanted(1, &config), Some(&observed(1, &there)), &applied).unwrap();
+        let actions = plan(&wanted(1, &config), Some(&observed(1, &existing)), &applied).unwrap();
         let expected: Vec<_> = if expected.is_empty() { vec![] } else { vec![configure(&expected)] };
         assert_eq!(
             actions,
             expected,
             "{}",
-            json!({"config": format!("{config:?}"), "there": format!("{there:?}")})
+            json!({"config": format!("{config:?}"), "there": format!("{existing:?}")})
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Tables: resources in YAML -> who owns which topic, and why others do not.
+//! Table tests: resources in YAML determine the owner of each topic and the reasons for rejections.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn object<K: serde::de::DeserializeOwned>(yaml: &str, kind: &str) -> K {
     serde_json::from_value(value).unwrap()
 }
 
-/// A resource of the namespace `here` with this spec beside the reference.
+/// Returns a KafkaTopic in the namespace `here`, with `spec` added to the cluster reference.
 fn topic(name: &str, spec: &str) -> Arc<KafkaTopic> {
     let yaml = format!(
         "{{metadata: {{name: {name}, namespace: here, uid: {name}, creationTimestamp: '2026-01-01T00:00:00Z'}}, \
@@ -56,7 +56,7 @@ fn a_resource_alone_owns_its_topic() {
 #[test]
 fn what_cannot_be_done_is_refused_but_still_owned() {
     let long = format!("partitions: 1, config: {{a: {}}}", "x".repeat(32_768));
-    for (spec, refusal) in [
+    for (spec, rejection) in [
         ("partitions: 1, replicationFactor: 3", Refusal::NotEnoughBrokers { wants: 3, brokers: 1 }),
         ("partitions: 1, config: {a: [1]}", Refusal::InvalidConfig { key: "a".to_owned() }),
         (&long, Refusal::InvalidConfig { key: "a".to_owned() }),
@@ -65,20 +65,20 @@ fn what_cannot_be_done_is_refused_but_still_owned() {
             Refusal::OperatorOwnedKey("leader.replication.throttled.replicas".to_owned()),
         ),
     ] {
-        assert_eq!(stands(&topic("orders", spec)), Standing::Owner(Err(refusal)), "{spec}");
+        assert_eq!(stands(&topic("orders", spec)), Standing::Owner(Err(rejection)), "{spec}");
     }
 }
 
 #[test]
 fn names_that_slipped_past_admission_are_refused() {
-    for (name, refusal) in [
+    for (name, rejection) in [
         ("__consumer_offsets", Refusal::InternalTopic("__consumer_offsets".to_owned())),
         ("__cluster_metadata", Refusal::InternalTopic("__cluster_metadata".to_owned())),
         ("..", Refusal::InvalidName("..".to_owned())),
         ("a b", Refusal::InvalidName("a b".to_owned())),
     ] {
-        let standing = stands(&topic("orders", &format!("partitions: 1, topicName: '{name}'")));
-        assert_eq!(standing, Standing::Stranger(refusal), "{name}");
+        let ownership = stands(&topic("orders", &format!("partitions: 1, topicName: '{name}'")));
+        assert_eq!(ownership, Standing::Stranger(rejection), "{name}");
     }
 }
 
@@ -89,22 +89,22 @@ fn the_older_resource_owns_the_topic() {
     let younger = changed(&topic("a", spec), |topic| {
         topic.metadata.creation_timestamp = serde_json::from_value("2026-01-01T00:00:01Z".into()).unwrap();
     });
-    let standings = standings(&key(), Some(&cluster()), &[younger, older]);
-    let refusal = Refusal::TopicClaimed { topic: "shared".to_owned(), owner: "here/z".to_owned() };
-    assert_eq!(standings[0], Standing::Stranger(refusal));
-    assert!(matches!(standings[1], Standing::Owner(Ok(_))));
+    let ownerships = standings(&key(), Some(&cluster()), &[younger, older]);
+    let rejection = Refusal::TopicClaimed { topic: "shared".to_owned(), owner: "here/z".to_owned() };
+    assert_eq!(ownerships[0], Standing::Stranger(rejection));
+    assert!(matches!(ownerships[1], Standing::Owner(Ok(_))));
 }
 
 #[test]
 fn a_resource_that_goes_leaves_its_topic_to_one_that_stays() {
     let spec = "partitions: 1, topicName: shared";
-    let going = changed(&topic("a", spec), |topic| {
+    let terminating = changed(&topic("a", spec), |topic| {
         topic.metadata.deletion_timestamp = serde_json::from_value("2026-01-01T00:00:02Z".into()).unwrap();
     });
-    assert!(matches!(stands(&going), Standing::Owner(_)), "alone it takes the topic along");
-    let standings = standings(&key(), Some(&cluster()), &[going, topic("b", spec)]);
-    assert!(matches!(standings[0], Standing::Stranger(Refusal::TopicClaimed { .. })));
-    assert!(matches!(standings[1], Standing::Owner(Ok(_))));
+    assert!(matches!(stands(&terminating), Standing::Owner(_)), "without another resource, it still owns and deletes the topic");
+    let ownerships = standings(&key(), Some(&cluster()), &[terminating, topic("b", spec)]);
+    assert!(matches!(ownerships[0], Standing::Stranger(Refusal::TopicClaimed { .. })));
+    assert!(matches!(ownerships[1], Standing::Owner(Ok(_))));
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn in_one_second_the_one_that_has_the_topic_owns_it_else_the_first_by_name() {
     let spec = "partitions: 1, topicName: shared";
     let (first, second) = (topic("a", spec), topic("b", spec));
     let owner = |topics: &[Arc<KafkaTopic>]| {
-        let standings = standings(&key(), Some(&cluster()), topics);
-        let at = standings.iter().position(|standing| matches!(standing, Standing::Owner(_))).unwrap();
+        let ownerships = standings(&key(), Some(&cluster()), topics);
+        let at = ownerships.iter().position(|ownership| matches!(ownership, Standing::Owner(_))).unwrap();
         topics[at].name_any()
     };
     assert_eq!(owner(&[second.clone(), first.clone()]), "a");
@@ -127,12 +127,12 @@ fn in_one_second_the_one_that_has_the_topic_owns_it_else_the_first_by_name() {
 #[test]
 fn a_resource_that_may_not_own_does_not_stand_in_the_way() {
     let spec = "partitions: 1, topicName: shared";
-    let stranger =
+    let denied =
         changed(&topic("a", spec), |topic| topic.metadata.namespace = Some("elsewhere".to_owned()));
-    let standings = standings(&key(), Some(&cluster()), &[stranger, topic("b", spec)]);
-    let refusal = Refusal::NamespaceNotAllowed { cluster: key(), namespace: "elsewhere".to_owned() };
-    assert_eq!(standings[0], Standing::Stranger(refusal));
-    assert!(matches!(standings[1], Standing::Owner(_)));
+    let ownerships = standings(&key(), Some(&cluster()), &[denied, topic("b", spec)]);
+    let rejection = Refusal::NamespaceNotAllowed { cluster: key(), namespace: "elsewhere".to_owned() };
+    assert_eq!(ownerships[0], Standing::Stranger(rejection));
+    assert!(matches!(ownerships[1], Standing::Owner(_)));
     let guest =
         changed(&topic("c", "partitions: 1"), |topic| topic.metadata.namespace = Some("guests".to_owned()));
     assert!(matches!(stands(&guest), Standing::Owner(_)));
@@ -142,7 +142,7 @@ fn a_resource_that_may_not_own_does_not_stand_in_the_way() {
 fn without_its_cluster_a_resource_owns_nothing() {
     let topics = [topic("orders", "partitions: 1")];
     assert_eq!(standings(&key(), None, &topics), [Standing::Orphan]);
-    let mut going = cluster();
-    going.metadata.deletion_timestamp = serde_json::from_value("2026-01-01T00:00:01Z".into()).unwrap();
-    assert_eq!(standings(&key(), Some(&going), &topics), [Standing::Orphan]);
+    let mut terminating = cluster();
+    terminating.metadata.deletion_timestamp = serde_json::from_value("2026-01-01T00:00:01Z".into()).unwrap();
+    assert_eq!(standings(&key(), Some(&terminating), &topics), [Standing::Orphan]);
 }

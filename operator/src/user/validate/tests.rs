@@ -1,4 +1,4 @@
-//! Tables: resources in YAML -> who owns which user, and why others do not.
+//! Table tests: resources in YAML determine the owner of each user and the reasons for rejections.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn object<K: serde::de::DeserializeOwned>(yaml: &str, kind: &str) -> K {
     serde_json::from_value(value).unwrap()
 }
 
-/// The user `alice` of a namespace.
+/// Returns the KafkaUser `alice` in `namespace`.
 fn user(namespace: &str, second: i32, authentication: &str, status: &str) -> Arc<KafkaUser> {
     let yaml = format!(
         "{{metadata: {{name: alice, namespace: {namespace}, uid: {namespace}, creationTimestamp: '2026-01-01T00:00:0{second}Z'}}, \
@@ -29,43 +29,43 @@ fn stand(users: &[Arc<KafkaUser>]) -> Vec<Standing> {
 }
 
 fn owner(users: &[Arc<KafkaUser>]) -> Vec<String> {
-    let standings = stand(users).into_iter().zip(users);
-    standings
-        .filter(|(standing, _)| matches!(standing, Standing::Owner(_)))
+    let ownerships = stand(users).into_iter().zip(users);
+    ownerships
+        .filter(|(ownership, _)| matches!(ownership, Standing::Owner(_)))
         .filter_map(|(_, user)| user.namespace())
         .collect()
 }
 
 #[test]
 fn the_way_to_log_in_makes_the_name() {
-    for (authentication, expected, login) in
+    for (authentication, expected, credential) in
         [("scram-sha-512", "alice", Login::Password(None)), ("tls-external", "CN=alice", Login::Elsewhere)]
     {
-        let standing = stand(&[user("here", 0, authentication, "null")]).remove(0);
-        let Standing::Owner(user) = standing else { panic!("{standing:?}") };
-        assert_eq!((user.name.as_str(), user.login), (expected, login));
+        let ownership = stand(&[user("here", 0, authentication, "null")]).remove(0);
+        let Standing::Owner(user) = ownership else { panic!("{ownership:?}") };
+        assert_eq!((user.name.as_str(), user.login), (expected, credential));
     }
 }
 
 #[test]
 fn a_namespace_needs_the_clusters_leave() {
     assert_eq!(owner(&[user("guests", 0, "scram-sha-512", "null")]), ["guests"]);
-    // Those who may have topics may not make themselves administrators.
-    let refusal = Refusal::NamespaceNotAllowed { cluster: key(), namespace: "topics".to_owned() };
-    assert_eq!(stand(&[user("topics", 0, "scram-sha-512", "null")]), [Standing::Stranger(refusal)]);
+    // A namespace that may create topics must not be able to grant itself permissions.
+    let rejection = Refusal::NamespaceNotAllowed { cluster: key(), namespace: "topics".to_owned() };
+    assert_eq!(stand(&[user("topics", 0, "scram-sha-512", "null")]), [Standing::Stranger(rejection)]);
 }
 
 #[test]
 fn one_resource_owns_a_user() {
     let (old, young) = (user("here", 0, "scram-sha-512", "null"), user("guests", 1, "scram-sha-512", "null"));
     assert_eq!(owner(&[young.clone(), old.clone()]), ["here"]);
-    let refusal = Refusal::UserClaimed { principal: "User:alice".to_owned(), owner: "here/alice".to_owned() };
-    assert_eq!(stand(&[young, old.clone()])[0], Standing::Stranger(refusal));
+    let rejection = Refusal::UserClaimed { principal: "User:alice".to_owned(), owner: "here/alice".to_owned() };
+    assert_eq!(stand(&[young, old.clone()])[0], Standing::Stranger(rejection));
     let status = "{principal: 'User:alice', written: {password: true}}";
     let serving = user("guests", 1, "scram-sha-512", status);
-    assert_eq!(owner(&[old.clone(), serving]), ["guests"], "nobody loses a user that serves");
+    assert_eq!(owner(&[old.clone(), serving]), ["guests"], "a resource that has written state keeps the user");
     let former = user("guests", 1, "scram-sha-512", "{principal: 'User:CN=alice', written: {quotas: [a]}}");
-    assert_eq!(owner(&[old.clone(), former]), ["here"], "what was written was for another");
+    assert_eq!(owner(&[old.clone(), former]), ["here"], "the state was written for another principal");
     assert_eq!(owner(&[old, user("guests", 1, "tls-external", "null")]), ["here", "guests"], "two users");
 }
 

@@ -1,18 +1,18 @@
-//! Each anomaly, and histories that have none.
+//! Tests each kind of anomaly, and histories without anomalies.
 
 use super::*;
 
 /// Session 1 of id 300 writes two records in its first transaction, to partitions 0 and 1.
 const WRITTEN: [&str; 4] = ["i 3000001 10", "b 3000001 1 20", "w 3000001 1 1 0", "w 3000001 1 2 1"];
 const COMMITTED: [&str; 2] = ["c 3000001 1 30", "o 3000001 1"];
-/// Both, as an auditor finds them.
+/// Both records as an auditor reads them.
 const BOTH: [&str; 2] = ["v 0 0 0 3000001 1 1 99", "v 0 1 0 3000001 1 2 99"];
 
 fn steps(lines: &[&[&str]]) -> Vec<Step> {
-    lines.concat().iter().map(|line| Step::parse(line).expect("a line")).collect()
+    lines.concat().iter().map(|line| Step::parse(line).expect("a valid line")).collect()
 }
 
-/// What is found in the lines of one process.
+/// Returns the kinds of anomalies in the lines of one process.
 fn found(lines: &[&[&str]]) -> Vec<&'static str> {
     kinds(&[steps(lines)])
 }
@@ -24,7 +24,7 @@ fn kinds(histories: &[Vec<Step>]) -> Vec<&'static str> {
 #[test]
 fn whole_transaction_has_no_anomaly() {
     assert_eq!(found(&[&WRITTEN, &COMMITTED, &BOTH]), [""; 0]);
-    assert_eq!(found(&[&WRITTEN]), [""; 0], "and neither has one that was aborted");
+    assert_eq!(found(&[&WRITTEN]), [""; 0], "an aborted transaction has no anomaly");
 }
 
 #[test]
@@ -44,8 +44,8 @@ fn transaction_that_nobody_commits_is_not_read() {
 fn half_a_transaction_is_torn_and_none_of_it_is_lost() {
     assert_eq!(found(&[&WRITTEN, &COMMITTED, &BOTH[..1]]), ["torn transaction"]);
     assert_eq!(found(&[&WRITTEN, &COMMITTED]), ["lost transactional write"; 2]);
-    let seen = ["v 3000001 0 0 3000001 1 1 40"];
-    assert_eq!(found(&[&WRITTEN, &COMMITTED[..1], &seen]), ["lost transactional write"; 2]);
+    let polled = ["v 3000001 0 0 3000001 1 1 40"];
+    assert_eq!(found(&[&WRITTEN, &COMMITTED[..1], &polled]), ["lost transactional write"; 2]);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn reader_gets_everything_in_order() {
 fn transaction_of_a_session_that_is_over_is_a_zombie() {
     let successor = |at: i64| vec![Step::SessionBegan { writer: 3_000_101, at }];
     let zombie = steps(&[&WRITTEN, &COMMITTED, &BOTH]);
-    assert_eq!(kinds(&[zombie.clone(), successor(25)]), [""; 0], "it had begun before");
+    assert_eq!(kinds(&[zombie.clone(), successor(25)]), [""; 0], "the transaction began before the new session");
     assert_eq!(kinds(&[zombie, successor(15)]), ["zombie write"; 2]);
 }
 
@@ -107,12 +107,12 @@ fn each_record_before_the_offset_of_a_group_has_one_copy() {
 fn anomalies_of_version_1_are_set_apart() {
     let lines: Vec<String> =
         WRITTEN.iter().chain(&BOTH).map(|line| line.replace("3000001", "4000001")).collect();
-    let history = lines.iter().map(|line| Step::parse(line).expect("a line")).collect();
+    let history = lines.iter().map(|line| Step::parse(line).expect("a valid line")).collect();
     let anomalies = judge(&[history]);
     assert!(anomalies.len() == 2 && anomalies.iter().all(Anomaly::is_of_version_1), "{anomalies:?}");
 }
 
 #[test]
 fn what_does_not_end_is_an_anomaly() {
-    assert_eq!(found(&[&["u 300 1", "z 300"]]), ["transaction that stays open", "standing copier"]);
+    assert_eq!(found(&[&["u 300 1", "z 300"]]), ["transaction that stays open", "stalled copier"]);
 }

@@ -1,7 +1,7 @@
 //! Changes one byte of a record in the log of a broker that is not running.
 //!
-//! The byte is covered by the batch's checksum and lies below the stored high watermark, so the broker can tell that it has
-//! lost committed records. Like Apache Kafka, recovery does not read flushed segments. Damage that recovery leaves in place is
+//! The byte is covered by the batch's checksum and is below the stored high watermark, so the broker can detect that it has lost
+//! committed records. As in Apache Kafka, recovery does not read flushed segments. Damage that recovery leaves in place is
 //! therefore undone before the broker serves.
 
 use std::path::{Path, PathBuf};
@@ -27,10 +27,10 @@ pub(crate) struct Damage {
 impl Damage {
     /// Damages a batch of partition 0 of `topic`, if the disk has one. Later segments are preferred, as recovery reads those.
     pub(crate) fn inflict(disk: &MemDisk, topic: &str, random: &mut Random) -> Option<Self> {
-        let folder = folder(disk, topic, 0);
-        let high_watermark = stored_high_watermark(disk, folder.parent()?, topic)?;
+        let dir = folder(disk, topic, 0);
+        let high_watermark = stored_high_watermark(disk, dir.parent()?, topic)?;
         let mut candidates = Vec::new();
-        for segment in segments_of(disk, &folder).into_iter().rev() {
+        for segment in segments_of(disk, &dir).into_iter().rev() {
             let mut position = 0;
             for batch in batches(disk.read(&segment).ok()?.into()).map_while(Result::ok) {
                 let size = batch.size_bytes();

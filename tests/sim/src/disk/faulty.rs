@@ -1,4 +1,4 @@
-//! The disk that a broker sees: a [`MemDisk`] that asks the node's [`Injector`] before each call.
+//! The disk that a broker uses: a [`MemDisk`] that consults the node's [`Injector`] before each call.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::features::{Feature, occur};
 pub(crate) struct FaultyDisk {
     pub(crate) disk: MemDisk,
     pub(crate) injector: Injector,
-    /// A built-in mistake: the file that holds the vote is never replaced.
+    /// An injected bug: the file that stores the vote is never replaced.
     pub(crate) forgets_votes: bool,
 }
 
@@ -50,7 +50,7 @@ impl Disk for FaultyDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        // The creation of a directory that exists needs no space.
+        // Creating a directory that already exists needs no space.
         if self.disk.list(path).is_err() {
             self.before(Call::CreateDir, path)?;
         }
@@ -122,7 +122,7 @@ impl DiskFile for FaultyFile {
 
     /// A write that fails leaves its first half in the file.
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        // Other files can have holes.
+        // Only this file is known to have its block allocated; other files can be sparse.
         let has_block = self.path.ends_with(".milena_run") && !self.file.is_empty()?;
         if let Err(error) = self.before(if has_block { Call::Overwrite } else { Call::Write }) {
             let bytes = parts.concat();

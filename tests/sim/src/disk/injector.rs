@@ -3,8 +3,8 @@
 //! | fault | calls that fail | ends |
 //! |---|---|---|
 //! | single failure | one that can return the error; rare kinds of call are preferred | with that call |
-//! | full disk | writes and new directories, and on some disks new files | [`Injector::mend`]; it outlasts a restart |
-//! | broken disk | all of one kind, with EIO | [`Injector::mend`], or with the process |
+//! | full disk | writes and new directories, and on some disks new files | with [`Injector::mend`]; it survives a restart |
+//! | broken disk | all calls of one kind, with EIO | with [`Injector::mend`], or when the process exits |
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,7 @@ use crate::blocking;
 use crate::features::{Feature, Features, occur};
 use crate::storage::{BackgroundWork, TOPIC_PREFIX};
 
-/// Segments that one replica must create before small segments count as occurred.
+/// Number of segments that one replica must create before the small segments feature counts as occurred.
 const SEGMENTS_MIN: u32 = 5;
 /// Bounds of the delay of a slow log recovery, in milliseconds.
 const RECOVERY_MS: (u64, u64) = (100, 1_200);
@@ -35,7 +35,7 @@ pub(crate) enum Call {
     List,
     Read,
     Write,
-    /// A write to bytes that have their disk block already. ext4 and XFS need no space for it.
+    /// A write to bytes whose disk block is already allocated. It needs no free space on ext4 and XFS.
     Overwrite,
     Truncate,
     Sync,
@@ -55,13 +55,13 @@ impl Call {
     }
 }
 
-/// The kind of file that a call is about.
+/// The kind of file that a call accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
     pub(super) is_storage_topic: bool,
     is_metadata: bool,
     is_on_second_disk: bool,
-    /// The last two bytes of the name and its length, which tell the files of a segment apart.
+    /// The last two bytes of the name and its length, which distinguish the files of a segment.
     name: (u8, u8, usize),
 }
 
@@ -85,7 +85,7 @@ impl Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Full {
     Everything,
-    /// All log directories, while the metadata log has a volume of its own.
+    /// All log directories, while the metadata log is on a separate volume.
     Partitions,
     FirstDisk,
     SecondDisk,
@@ -112,7 +112,7 @@ struct State {
     random: Random,
     features: Features,
     background: BackgroundWork,
-    /// The error of the single failure that is due.
+    /// The errno of the pending single failure.
     single: Option<i32>,
     /// The full part of the disk, and whether it rejects empty files too.
     full: Option<(Full, bool)>,
@@ -124,7 +124,7 @@ struct State {
     process: Process,
 }
 
-/// The state that ends with the broker's process.
+/// The state that is reset when the broker's process restarts.
 #[derive(Debug, Default)]
 struct Process {
     is_running: bool,
@@ -193,7 +193,7 @@ impl Injector {
         self.state().process.had_eio
     }
 
-    /// Whether a call has failed with EIO or is about to. The contents of the disk are then in doubt until the next start.
+    /// Returns true if a call has failed with EIO or is about to. The disk's contents are then uncertain until the next start.
     pub(crate) fn is_in_doubt(&self) -> bool {
         let state = self.state();
         state.process.had_eio || state.single == Some(EIO) || state.broken.is_some()
@@ -224,7 +224,8 @@ impl Injector {
         Err(io::Error::from_raw_os_error(errno))
     }
 
-    /// The first call of a process on a storage topic belongs to log recovery if background work makes it.
+    /// Sometimes delays log recovery. A process's first call on a storage topic is part of recovery if it comes from background
+    /// work.
     fn delay_recovery(&self) {
         let mut state = self.state();
         let is_first = !std::mem::replace(&mut state.process.has_opened_logs, true);
@@ -262,7 +263,7 @@ impl Injector {
 }
 
 impl State {
-    /// The error of a call that fails.
+    /// Returns the errno if this call must fail.
     fn failure(&mut self, call: Call, target: Target) -> Option<i32> {
         if !self.process.is_running {
             return None;

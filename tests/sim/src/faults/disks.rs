@@ -1,4 +1,4 @@
-//! Faults of disks that stay in their nodes.
+//! Faults of disks that stay attached to their nodes.
 //!
 //! | fault | allowed | ends |
 //! |---|---|---|
@@ -54,7 +54,8 @@ impl Faults {
         self.later(50, 4_000, Undo::Mend(at));
     }
 
-    /// The contents of a failed disk are in doubt, as after a power loss. Its directory is offline until the next start.
+    /// Fails a disk with EIO. Its contents are then uncertain, as after a power loss, and its directory is offline until the next
+    /// start.
     pub(super) fn fail_disk(&mut self, at: usize) {
         if !checks::is_whole(&self.nodes.borrow()) {
             return;
@@ -74,8 +75,8 @@ impl Faults {
         }
     }
 
-    /// Stops or kills a broker and damages one of its logs before it starts again. Often the other brokers go down too, so
-    /// that the damaged replica can be the first one to return.
+    /// Stops or kills a broker and damages one of its logs before it restarts. Often the other brokers are stopped too, so that
+    /// the damaged replica can be the first to return.
     async fn damage(&mut self, at: usize) {
         let Some(topic) = self.random.pick(&self.workload.topics).map(|topic| topic.name.clone()) else {
             return;

@@ -1,11 +1,12 @@
-//! Disks that are lost, one at a time and only while all replicas are in sync: what is lost is then elsewhere.
+//! Loss of disks. Only one disk is lost at a time, and only while all replicas are in sync, so other nodes still have the lost
+//! data.
 //!
-//! | what happens to a killed node | its next start finds |
+//! | event on a killed node | state at its next start |
 //! |---|---|
-//! | the disk was replaced | an empty second disk, or no metadata log either |
-//! | somebody removed the logs | everything but the folders of partitions |
-//! | the disk is not mounted | an empty folder, and some time later the disk as it was before |
-//! | a backup or a snapshot was put back | one of the disks as it was some time ago, in other files or in the same |
+//! | the disk was replaced | the second disk is empty, or the metadata log is missing |
+//! | the logs were removed | everything except the partition directories |
+//! | the disk is not mounted | an empty directory; the disk returns unchanged some time later |
+//! | a backup or a snapshot was restored | an earlier state of one disk, in new files or in the same files |
 //!
 //! Sometimes all other processes are killed, too.
 
@@ -24,20 +25,20 @@ impl Faults {
         }
         let shape = self.node(at, |node| node.shape.clone());
         let way = self.random.below(if shape.has_second_disk { 8 } else { 3 });
-        // The only log of the metadata is not to be lost, and who votes is known where that never changes.
+        // Lose a metadata log only if there are at least three voters and the voter set never changes.
         if [0, 7].contains(&way) && (shape.voters < 3 || shape.is_changing) {
             return;
         }
         let second = Path::new(SECOND);
         if way >= 6 {
             // The backup is made now.
-            let folder = if way == 7 { DATA } else { SECOND };
-            let mut kept = self.node(at, |node| node.disk.volume(Path::new(folder)));
+            let dir = if way == 7 { DATA } else { SECOND };
+            let mut saved = self.node(at, |node| node.disk.volume(Path::new(dir)));
             match self.random.one_in(2) {
                 true => count("snapshots of disks", 1),
-                false => kept = kept.copied(),
+                false => saved = saved.copied(),
             }
-            self.node(at, |node| node.kept = Some((folder, kept)));
+            self.node(at, |node| node.kept = Some((dir, saved)));
             return self.later(500, 5_000, Undo::Remount(at));
         }
         self.kill(at).await;
@@ -66,7 +67,7 @@ impl Faults {
         self.end_loss(at).await;
     }
 
-    /// Puts a disk of a node back as it was kept, once nothing depends on what is there now.
+    /// Restores the saved disk of a node, once no data exists only on its current disk.
     pub(super) async fn remount(&mut self, at: usize) {
         if !checks::is_whole(&self.nodes.borrow()) {
             return self.later(500, 1_000, Undo::Remount(at));
@@ -74,8 +75,8 @@ impl Faults {
         count("disks that came back as they were", 1);
         self.kill(at).await;
         self.node(at, |node| {
-            if let Some((folder, kept)) = node.kept.take() {
-                node.disk.mount(Path::new(folder), Some(&kept));
+            if let Some((dir, saved)) = node.kept.take() {
+                node.disk.mount(Path::new(dir), Some(&saved));
             }
         });
         self.end_loss(at).await;

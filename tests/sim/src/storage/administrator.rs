@@ -31,7 +31,7 @@ impl Administrator {
         Self { client: client.clone(), admin: client.admin("storage-admin"), workload, nodes, random }
     }
 
-    /// Creates the topics, then changes them until the client is told to stop.
+    /// Creates the topics, then changes them until the client is stopped.
     pub(super) async fn run(mut self) {
         for topic in &self.workload.topics {
             topic.create(&self.admin).await;
@@ -75,8 +75,8 @@ impl Administrator {
     async fn reassign(&mut self, topic: &Topic) -> Option<()> {
         let mut candidates: Vec<NodeId> = (1..=self.nodes as i32).map(NodeId).collect();
         let replicas = (0..3).map(|_| candidates.remove(self.random.below(candidates.len() as u64) as usize));
-        let wanted = BTreeMap::from([((topic.name.clone(), PartitionIndex(0)), replicas.collect())]);
-        let results = self.admin.alter_reassignments(&wanted).await.ok()?;
+        let assignment = BTreeMap::from([((topic.name.clone(), PartitionIndex(0)), replicas.collect())]);
+        let results = self.admin.alter_reassignments(&assignment).await.ok()?;
         self.confirmed(results.values().all(Result::is_ok))
     }
 

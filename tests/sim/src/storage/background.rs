@@ -1,4 +1,4 @@
-//! Tells clients when background work of a broker is suspended, so that their requests arrive in the middle of it.
+//! Notifies clients when a broker's background work is suspended, so that their requests arrive in the middle of that work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 use milena_protocol::NodeId;
 use tokio::sync::Notify;
 
-/// Clones share the state.
+/// Signals for suspended background work. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BackgroundWork(Arc<Shared>);
 

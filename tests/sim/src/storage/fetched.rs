@@ -1,4 +1,4 @@
-//! One fetch from a replica of a storage topic, decoded and filtered as a Kafka consumer does it.
+//! One fetch from a replica of a storage topic, decoded and filtered in the same way as by a Kafka consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ pub(super) struct Fetched {
 }
 
 impl Fetch {
-    /// Sends the fetch. A request without a response is `NETWORK_EXCEPTION`.
+    /// Sends the fetch. Returns `NETWORK_EXCEPTION` if there is no response.
     pub(super) async fn send(self, admin: &Admin) -> Result<Fetched, ErrorCode> {
         let partition = self.exchange(admin).await.ok_or(ErrorCode::NetworkException)?;
         match ErrorCode::from(partition.error_code) {

@@ -1,4 +1,4 @@
-//! The record of everything that clients sent to storage topics and were told, and the invariants on it.
+//! Records all requests and responses of the clients of storage topics, and checks the invariants on them.
 //!
 //! The offset of a record is *known* once it was acknowledged or fetched. The invariants:
 //!
@@ -21,7 +21,7 @@ use crate::counters::count;
 use crate::features::{Feature, occur};
 use crate::history::History;
 
-/// The state of a transaction, as far as clients know it.
+/// The state of a transaction as seen by the clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// No commit was requested, or a reader saw the abort.
@@ -49,7 +49,7 @@ pub(super) struct Batch {
 pub(super) struct Log {
     pub(super) topic: Topic,
     pub(super) known: BTreeMap<i64, RecordId>,
-    /// Indexes of the batches that were sent to it and whose offsets are not known.
+    /// Indexes of the batches that were sent to this partition and whose offsets are not known.
     pub(super) unplaced: Vec<usize>,
     /// The highest log start offset and high watermark that a replica has reported.
     pub(super) start: i64,
@@ -62,11 +62,11 @@ pub(super) struct State {
     pub(super) transactions: Vec<Outcome>,
     pub(super) logs: BTreeMap<TopicId, Log>,
     pub(super) delete_requests: Vec<DeleteRequest>,
-    /// The furthest that the clock of any broker has been ahead.
+    /// The largest amount by which any broker's clock has been ahead.
     pub(super) skew_ms_max: i64,
 }
 
-/// Clones share the state.
+/// The model of all storage topics. Clones share the state.
 #[derive(Debug, Clone)]
 pub(crate) struct Model {
     pub(super) state: Rc<RefCell<State>>,
@@ -101,7 +101,7 @@ impl Model {
         }
     }
 
-    /// The index that the next call of [`Model::sending`] assigns.
+    /// Returns the index that the next call of [`Model::sending`] assigns.
     pub(super) fn next_batch(&self) -> usize {
         self.state.borrow().batches.len()
     }
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// The lowest and the highest offset that are worth fetching.
+    /// Returns the lowest and the highest offset that are worth fetching.
     pub(super) fn bounds(&self, id: TopicId) -> (i64, i64) {
         self.state.borrow().logs.get(&id).map_or((0, 0), |log| (log.start, log.high_watermark))
     }
@@ -171,7 +171,7 @@ impl Model {
         }
     }
 
-    /// Checks the log end offset of a replica that begins to lead.
+    /// Checks the log end offset of a replica that becomes the leader.
     pub(crate) fn check_leader(&self, id: TopicId, node: usize, log_end: i64) {
         let state = self.state.borrow();
         let Some(log) = state.logs.get(&id) else { return };
@@ -195,7 +195,7 @@ impl State {
         })
     }
 
-    /// A batch outside a transaction counts as committed.
+    /// Returns the outcome of a batch's transaction. A batch outside a transaction counts as committed.
     pub(super) fn outcome(&self, batch: usize) -> Outcome {
         self.batches[batch].transaction.map_or(Outcome::Committed, |index| self.transactions[index])
     }
@@ -204,7 +204,7 @@ impl State {
         self.batches[record.batch].keys[record.index]
     }
 
-    /// Makes the offset of a record known.
+    /// Records the offset of a record, and checks that it does not contradict earlier observations.
     fn place(&mut self, id: TopicId, offset: i64, record: RecordId) -> Result<(), String> {
         let log = &self.logs[&id];
         match log.known.get(&offset) {

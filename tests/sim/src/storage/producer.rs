@@ -1,7 +1,7 @@
 //! Writes keyed records and tombstones to a storage topic, one batch at a time, with `acks=all`.
 //!
-//! Requests carry the topic id, so a batch cannot reach a later topic of the same name. Transactions use version 2 of the
-//! protocol (KIP-890). After any failure that leaves its sequence unclear, the producer gets a new id or epoch.
+//! Requests carry the topic id, so a batch cannot reach a later topic with the same name. Transactions use version 2 of the
+//! protocol (KIP-890). After any failure that leaves its sequence number uncertain, the producer gets a new id or epoch.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Producer {
         Self { client, admin, model, topic, mode, random, location: None, coordinator: None }
     }
 
-    /// Writes until the client is told to stop. A transaction that is still open then times out.
+    /// Writes until the client is stopped. A transaction that is still open at that point times out.
     pub(super) async fn run(mut self) {
         while !self.client.stop.is_cancelled() {
             if let Some(mut session) = self.initialize().await {

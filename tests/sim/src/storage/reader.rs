@@ -1,5 +1,5 @@
-//! Reads a storage topic during the faults: from random replicas, offsets and isolation levels. A replica that is in the middle
-//! of renaming files is read at once.
+//! Reads a storage topic during the faults, with random replicas, offsets and isolation levels. A replica that is renaming files
+//! is read immediately.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use super::model::Model;
 use super::topic::{Location, Topic};
 use crate::clients::Client;
 
-/// After this time the reader turns to another replica.
+/// After this time the reader switches to another replica.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
-/// The replica id with which ListOffsets may ask a follower.
+/// The replica id that allows a ListOffsets request to a follower.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 const EARLIEST_TIMESTAMP: i64 = -2;
 
-/// Reads until the client is told to stop.
+/// Reads until the client is stopped.
 pub(super) async fn run(client: Client, workload: Workload, topic: Topic, mut random: Random) {
     let admin = client.admin("storage-reader");
     let mut location = None;
@@ -66,7 +66,7 @@ async fn read(admin: &Admin, model: &Model, topic: &Topic, fetch: Fetch) -> Opti
     Some(())
 }
 
-/// Asks a replica for its log start offset and reports it to the model.
+/// Requests a replica's log start offset and reports it to the model.
 pub(super) async fn log_start(
     admin: &Admin,
     model: &Model,
@@ -79,7 +79,7 @@ pub(super) async fn log_start(
     let request = ListOffsetsRequest { replica_id: DEBUGGING_REPLICA_ID, topics, ..Default::default() };
     let response = admin.broker(node).await.ok()?.send(&request).await.ok()?;
     let offset = response.topics.first()?.partitions.first().filter(|found| found.error_code == 0)?.offset;
-    // ListOffsets names the topic, so the offset may be that of another topic. A fetch by id reports the right one.
+    // ListOffsets identifies the topic by name, so the offset may belong to another topic. A fetch by id returns the right one.
     let fetch = Fetch { topic_id: id, node, offset, is_read_committed: true, bytes_max: 1 };
     let fetched = fetch.send(admin).await.ok()?;
     model.fetched(topic, &fetched);

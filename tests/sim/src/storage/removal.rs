@@ -1,10 +1,10 @@
-//! The rules by which a broker may remove an acknowledged record.
+//! The conditions under which a broker may remove an acknowledged record.
 //!
 //! | cause | condition |
 //! |---|---|
-//! | `retention.ms` | the record is older than that by the fastest clock that any broker has had |
+//! | `retention.ms` | the record is older than this limit, according to the clock that was furthest ahead on any broker |
 //! | `retention.bytes` | at least that many bytes can follow the record's batch in the log |
-//! | DeleteRecords | a request for a higher offset was still unanswered when the record was sent, or came later |
+//! | DeleteRecords | a request for a higher offset was still pending when the record was sent, or was sent later |
 //! | compaction | its transaction is not committed, or a later record of its key can be committed |
 //!
 //! `delete.retention.ms` is longer than a run, so tombstones and transaction markers are never removed.
@@ -17,10 +17,10 @@ use crate::clock;
 
 /// The size of a batch with a transaction marker.
 const MARKER_BYTES: u64 = 78;
-/// Markers that a log can hold beyond the highest high watermark that clients have seen.
+/// Maximum number of markers in a log above the highest high watermark that clients have seen.
 const UNSEEN_MARKERS_MAX: u64 = 4;
 
-/// A reason for the log start to pass a record.
+/// A reason why the log start offset may advance past a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
     Age,
@@ -28,7 +28,8 @@ pub(super) enum Reason {
     Request,
 }
 
-/// A DeleteRecords request. It names its topic, so it can reach a later topic of that name until it is answered.
+/// A DeleteRecords request. It identifies its topic by name, so until its response arrives it can affect a later topic with that
+/// name.
 #[derive(Debug)]
 pub(super) struct DeleteRequest {
     topic: String,
@@ -50,7 +51,7 @@ impl Model {
 }
 
 impl State {
-    /// Every reason that allows the log start to be above `offset` now.
+    /// Returns every reason that allows the log start offset to be above `offset` now.
     pub(super) fn reasons_to_delete(&self, log: &Log, offset: i64, record: RecordId) -> Vec<Reason> {
         let sent_ms = self.batches[record.batch].timestamp_ms;
         let is_old =
@@ -58,15 +59,15 @@ impl State {
         let is_excess =
             log.topic.retention_bytes.is_some_and(|limit| self.bytes_after_max(log, offset, record) >= limit);
         let is_requested = self.delete_requests.iter().any(|request| {
-            let is_in_time = request.answered.is_none_or(|answered| answered.0 >= sent_ms);
+            let is_in_time = request.answered.is_none_or(|responded_at| responded_at.0 >= sent_ms);
             request.topic == log.topic.name && request.offset > offset && is_in_time
         });
         let reasons = [(is_old, Reason::Age), (is_excess, Reason::Size), (is_requested, Reason::Request)];
         reasons.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)).collect()
     }
 
-    /// Whether the cleaner may have removed a record. A batch whose offset is not known can be later than any record; the final
-    /// verification does not make this allowance.
+    /// Returns true if the cleaner may have removed a record. A batch with an unknown offset may be later than any record; the
+    /// final verification does not allow for that.
     pub(super) fn may_be_compacted(&self, log: &Log, offset: i64, record: RecordId) -> bool {
         let key = self.key(record);
         let can_commit = |batch: usize| self.outcome(batch) != Outcome::NotCommitted;
@@ -80,7 +81,7 @@ impl State {
                     .any(|batch| self.batches[*batch].keys.contains(&key) && can_commit(*batch)))
     }
 
-    /// The figures behind [`State::reasons_to_delete`], for a violation.
+    /// Describes the values that [`State::reasons_to_delete`] uses, for a violation message.
     pub(super) fn describe_limits(&self, log: &Log, offset: i64, record: RecordId) -> String {
         format!(
             "age at most {} ms, retention.ms {:?}; at most {} bytes follow, retention.bytes {:?}",
@@ -95,8 +96,8 @@ impl State {
         clock::now().0 + self.skew_ms_max - self.batches[record.batch].timestamp_ms
     }
 
-    /// An upper bound of the bytes that any replica holds after the batch of `record`: known batches, batches that may have
-    /// been appended, and a marker for every other offset.
+    /// Returns an upper bound on the bytes that any replica holds after the batch of `record`: known batches, batches that may
+    /// have been appended, and a marker for each remaining offset.
     fn bytes_after_max(&self, log: &Log, offset: i64, record: RecordId) -> u64 {
         let (mut bytes, mut records, mut end, mut last_batch) = (0, 0, offset + 1, record.batch);
         for (later_offset, later) in log.known.range(offset + 1..) {

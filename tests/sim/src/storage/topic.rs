@@ -9,7 +9,7 @@ use milena_sim_runtime::Random;
 
 use crate::features::{Feature, Features};
 
-/// The start of the name of every storage topic.
+/// The name prefix of every storage topic.
 pub(crate) const TOPIC_PREFIX: &str = "storage";
 
 /// A storage topic. It has the same configuration each time that it is created.
@@ -24,7 +24,7 @@ pub(crate) struct Topic {
     pub(super) retention_bytes: Option<u64>,
     /// Producers use this many different keys.
     pub(super) keys: u64,
-    /// Keys that do not change which records may be removed.
+    /// Topic configs that do not affect which records may be removed.
     tuning: Vec<(&'static str, u64)>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Location {
 }
 
 impl Topic {
-    /// The topics of a run: one that is not compacted, and a compacted one if that is enabled.
+    /// Returns the topics of a run: one without compaction, and a compacted one if that feature is enabled.
     pub(crate) fn all(features: Features, random: &mut Random) -> Vec<Self> {
         let mut topics = vec![Self::new(false, features, random)];
         topics.extend(features.has(Feature::Compaction).then(|| Self::new(true, features, random)));

@@ -2,8 +2,8 @@
 //!
 //! - Each topic accepts a write.
 //! - Each replica serves its whole log at both isolation levels, up to the last known offset.
-//! - Each replica delivers every committed record above its log start. In a compacted topic it delivers that record or a later
-//!   one of the same key, so the newest committed value of each key is there.
+//! - Each replica delivers every committed record above its log start offset. In a compacted topic it delivers either that record
+//!   or a later one with the same key, so the latest committed value of each key is present.
 //! - A topic accepts writes again while the disk of its former leader stays full.
 //! - No broker hosts a replica of a deleted topic.
 
@@ -26,9 +26,9 @@ use crate::counters::count;
 use crate::history::History;
 use crate::node::Node;
 
-/// How long a topic may take to serve all checks.
+/// Time limit for a topic to pass all checks.
 const SERVING_MAX: Duration = Duration::from_secs(20);
-/// Time for the leadership to move, and for the former leader to leave the ISR as a follower that lags.
+/// Time limit for the leadership to move and for the former leader to leave the ISR as a lagging follower.
 const FAILOVER_MAX: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -49,10 +49,10 @@ pub(crate) async fn verify(client: Client, workload: Workload) {
     }
 }
 
-/// The node that leads a topic's partition.
+/// Returns the node that leads a topic's partition.
 pub(crate) fn leader_of<'a>(nodes: &'a [Node], topic: &Topic) -> Option<&'a Node> {
     let leads = |replica: &Replica| replica.is_leader && *replica.topic == *topic.name;
-    nodes.iter().find(|node| node.sight().is_some_and(|sight| sight.replicas().iter().any(leads)))
+    nodes.iter().find(|node| node.sight().is_some_and(|probe| probe.replicas().iter().any(leads)))
 }
 
 /// Writes to a topic whose leader has a full disk, until a write succeeds.
@@ -76,9 +76,9 @@ async fn write(client: &Client, model: &Model, topic: &Topic) -> bool {
 
 /// Checks that every replica belongs to a topic that exists.
 pub(crate) fn check_hosted(nodes: &[Node], history: &History) {
-    for (id, sight) in nodes.iter().filter_map(|node| Some((node.id, node.sight()?))) {
-        let image = sight.image();
-        for replica in sight.replicas().iter().filter(|replica| image.topic_by_id(replica.topic_id).is_none())
+    for (id, probe) in nodes.iter().filter_map(|node| Some((node.id, node.sight()?))) {
+        let image = probe.image();
+        for replica in probe.replicas().iter().filter(|replica| image.topic_by_id(replica.topic_id).is_none())
         {
             history
                 .violated(format!("node {id} still hosts a replica of the deleted topic {}", replica.topic));
@@ -142,13 +142,13 @@ impl Verifier<'_> {
 }
 
 impl Model {
-    /// The offset after the last known record.
+    /// Returns the offset after the last known record.
     fn known_end(&self, id: TopicId) -> i64 {
         let state = self.state.borrow();
         state.logs.get(&id).and_then(|log| log.known.last_key_value()).map_or(0, |(last, _)| last + 1)
     }
 
-    /// The first committed record from `start` on that a full `read_committed` scan should have delivered and did not.
+    /// Returns the first committed record from `start` on that a full `read_committed` scan failed to deliver.
     fn first_missing(&self, id: TopicId, start: i64, delivered: &BTreeMap<i64, RecordId>) -> Option<i64> {
         let state = self.state.borrow();
         let log = state.logs.get(&id)?;

@@ -1,8 +1,8 @@
-//! What must hold of transactions while everything goes wrong, read from the brokers' logs.
+//! Transaction invariants that must hold during faults. They are checked against the brokers' logs.
 //!
-//! - The last stable offset of a partition goes back with its high watermark only.
-//! - A transaction that is open in a partition is open or decided at its coordinator, and the partition is in it.
-//! - The epoch of a producer never falls, and one that an id gave up never comes back.
+//! - The last stable offset of a partition decreases only if its high watermark does.
+//! - A transaction that is open in a partition is open or decided at its coordinator, and includes that partition.
+//! - A producer's epoch never decreases, and a producer id that was replaced is never used again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,35 +17,35 @@ use crate::counters::count;
 use crate::history::{History, Place};
 use crate::node::Node;
 
-/// Where coordinators keep transactional ids.
+/// The topic in which coordinators store transaction state.
 const TOPIC: &str = "__transaction_state";
-/// Steps between two looks at the logs.
+/// Number of steps between two checks of the logs.
 const LOOK: u64 = 500;
 
-/// See the file.
+/// Checks the transaction invariants while the simulation runs.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
     steps: u64,
-    /// High watermark and last stable offset, by the number of the place.
+    /// High watermark and last stable offset, keyed by the position in the list of partitions.
     stable: BTreeMap<usize, (Offset, Offset)>,
 }
 
 impl Invariants {
-    /// After a step.
-    pub(crate) fn step(&mut self, nodes: &[Node], history: &History, places: &[Place]) {
+    /// Called after each step. Periodically checks the open transactions.
+    pub(crate) fn step(&mut self, nodes: &[Node], history: &History, partitions: &[Place]) {
         self.steps += 1;
         if self.steps.is_multiple_of(LOOK) {
-            open(nodes, history, places);
+            open(nodes, history, partitions);
         }
     }
 
-    /// After a step, for the replicas of each node.
-    pub(crate) fn stable(&mut self, node: &Node, replicas: &[Replica], history: &History, places: &[Place]) {
+    /// Called after each step for each node. Checks that the last stable offsets of its leader replicas did not decrease.
+    pub(crate) fn stable(&mut self, node: &Node, replicas: &[Replica], history: &History, partitions: &[Place]) {
         for replica in replicas.iter().filter(|it| it.is_leader) {
             let (id, topic, index) = (node.id, &replica.topic, replica.index.0);
-            let Some(place) = places.iter().position(|it| it.1 == index && it.0 == **topic) else { continue };
+            let Some(partition_key) = partitions.iter().position(|it| it.1 == index && it.0 == **topic) else { continue };
             let now = (replica.high_watermark, replica.last_stable_offset);
-            let known = self.stable.entry(place).or_insert(now);
+            let known = self.stable.entry(partition_key).or_insert(now);
             if now.0 < known.0 {
                 continue;
             }
@@ -58,23 +58,23 @@ impl Invariants {
     }
 }
 
-/// The log of a partition as its leader has it; `None` while nobody leads in the newest epoch that a broker was told of.
+/// Returns the leader's log of a partition, or `None` if no replica leads in the latest epoch that any broker knows.
 fn led(nodes: &[Node], (topic, index): &Place) -> Option<Vec<RecordBatch>> {
-    let sights: Vec<_> = nodes.iter().filter_map(|node| Some((node, node.sight()?))).collect();
-    let newest = sights.iter().map(|(_, sight)| sight.image()).max_by_key(|image| image.next_offset())?;
+    let probes: Vec<_> = nodes.iter().filter_map(|node| Some((node, node.sight()?))).collect();
+    let newest = probes.iter().map(|(_, probe)| probe.image()).max_by_key(|image| image.next_offset())?;
     let epoch = newest.partition(topic, PartitionIndex(*index))?.leader_epoch;
-    let leads = |sight: &Sight| {
-        let is_meant = |it: &Replica| (&*it.topic, it.index.0) == (topic.as_str(), *index);
-        sight.replicas().iter().any(|it| it.is_leader && it.leader_epoch == epoch && is_meant(it))
+    let leads = |probe: &Sight| {
+        let is_target = |it: &Replica| (&*it.topic, it.index.0) == (topic.as_str(), *index);
+        probe.replicas().iter().any(|it| it.is_leader && it.leader_epoch == epoch && is_target(it))
     };
-    let (leader, _) = sights.iter().find(|(_, sight)| leads(sight))?;
+    let (leader, _) = probes.iter().find(|(_, probe)| leads(probe))?;
     Some(log_of(leader, &(topic.clone(), *index)))
 }
 
-/// Everything that coordinators wrote of their ids, in order.
+/// Returns all records that the transaction coordinators wrote, in order.
 fn records(nodes: &[Node]) -> impl Iterator<Item = TransactionRecord> {
-    let topic = nodes.iter().filter_map(Node::sight).find_map(|sight| {
-        let image = sight.image();
+    let topic = nodes.iter().filter_map(Node::sight).find_map(|probe| {
+        let image = probe.image();
         image.topic(TOPIC).map(|topic| topic.partition_count())
     });
     let logs = (0..topic.unwrap_or(0)).filter_map(|index| led(nodes, &(TOPIC.to_owned(), index)));
@@ -86,8 +86,8 @@ fn records(nodes: &[Node]) -> impl Iterator<Item = TransactionRecord> {
     })
 }
 
-fn open(nodes: &[Node], history: &History, places: &[Place]) {
-    let open = places.iter().filter_map(|place| Some((place, settle(&led(nodes, place)?).1)));
+fn open(nodes: &[Node], history: &History, partitions: &[Place]) {
+    let open = partitions.iter().filter_map(|partition_key| Some((partition_key, settle(&led(nodes, partition_key)?).1)));
     let open: Vec<_> = open.filter(|(_, open)| !open.is_empty()).collect();
     if open.is_empty() {
         return;
@@ -99,46 +99,46 @@ fn open(nodes: &[Node], history: &History, places: &[Place]) {
             None => drop(ids.remove(&record.id)),
         }
     }
-    for (place, open) in open {
+    for (partition_key, open) in open {
         for (producer, first) in open {
             count("open transactions looked at", 1);
             let known = ids.values().find(|transaction| transaction.producer_id == ProducerId(producer));
             let is_in = |transaction: &Transaction| {
                 let state = transaction.state;
                 let is_open = state == State::Ongoing || state.is_decided();
-                is_open && transaction.partitions.contains(&(place.0.as_str().into(), place.1))
+                is_open && transaction.partitions.contains(&(partition_key.0.as_str().into(), partition_key.1))
             };
-            // Without a leader of the coordinator's log there is nothing to compare with.
+            // Skip the check if the coordinator's log has no leader.
             if known.is_some_and(|transaction| !is_in(transaction)) {
                 history.violated(format!(
-                    "{place:?} has an open transaction from {first} on, its coordinator {known:?}"
+                    "{partition_key:?} has an open transaction from {first} on, its coordinator {known:?}"
                 ));
             }
         }
     }
 }
 
-/// When nothing is written any more and everything is healed.
-pub(crate) fn at_end(nodes: &[Node], history: &History, places: &[Place], ledger: &Ledger) {
+/// Runs the final checks, after all writes have stopped and all faults are healed.
+pub(crate) fn at_end(nodes: &[Node], history: &History, partitions: &[Place], txn_log: &Ledger) {
     let mut logs = BTreeMap::new();
-    for place in places {
-        let (visible, open) = settle(&led(nodes, place).unwrap_or_default());
+    for partition_key in partitions {
+        let (visible, open) = settle(&led(nodes, partition_key).unwrap_or_default());
         if !open.is_empty() {
-            history.violated(format!("{place:?} has open transactions at the end: {open:?}"));
+            history.violated(format!("{partition_key:?} has open transactions at the end: {open:?}"));
         }
-        logs.insert(place.clone(), visible);
+        logs.insert(partition_key.clone(), visible);
     }
-    ledger.check(history, &logs);
+    txn_log.check(history, &logs);
     let mut last: BTreeMap<_, (ProducerId, ProducerEpoch)> = BTreeMap::new();
-    let mut given_up = BTreeSet::new();
+    let mut retired_ids = BTreeSet::new();
     for record in records(nodes) {
         let Some(now) = record.value else { continue };
         let now = (now.producer_id, now.epoch);
         let before = last.insert(record.id.clone(), now);
-        let is_back = given_up.contains(&now.0);
+        let is_back = retired_ids.contains(&now.0);
         if is_back || before.is_some_and(|before| before.0 == now.0 && before.1 > now.1) {
             history.violated(format!("{} goes back from {before:?} to {now:?}", record.id));
         }
-        given_up.extend(before.filter(|before| before.0 != now.0).map(|before| before.0));
+        retired_ids.extend(before.filter(|before| before.0 != now.0).map(|before| before.0));
     }
 }

@@ -1,4 +1,4 @@
-//! What writers asked for and were told of their transactions, and whether the logs agree.
+//! Records the transactions that writers requested and the responses that they got, and checks them against the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,12 +10,12 @@ use crate::counters::count;
 use crate::disk::{Value, values};
 use crate::history::{History, Place};
 
-/// As far as its writer was told.
+/// The outcome of a transaction, as known to its writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// Nobody asked for the commit, or it was refused.
+    /// The commit was not requested, or it was rejected.
     Void,
-    /// The commit was asked for, and may have happened.
+    /// The commit was requested and may have succeeded.
     Unknown,
     Committed,
 }
@@ -24,7 +24,7 @@ enum Outcome {
 struct Entry {
     id: u32,
     records: BTreeMap<Value, Place>,
-    /// Committed for the group of the writer.
+    /// The offset that the transaction commits for the writer's group.
     offset: Option<i64>,
     outcome: Outcome,
 }
@@ -40,11 +40,11 @@ struct Book {
     offsets: BTreeMap<u32, i64>,
 }
 
-/// All transactions. Clones share it.
+/// The record of all transactions. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ledger(Arc<Mutex<Book>>);
 
-/// Records that count, by their offsets.
+/// The records that a `read_committed` consumer sees, by offset.
 pub(super) type Visible = BTreeMap<i64, Value>;
 
 impl Ledger {
@@ -52,10 +52,10 @@ impl Ledger {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A writer has the id from here on; yields the number of its session.
+    /// Records that a writer has taken over the transactional id. Returns the number of its session.
     pub(super) fn has_begun(&self, id: u32) -> u64 {
-        let mut book = self.book();
-        let session = book.sessions.entry(id).or_default();
+        let mut state = self.book();
+        let session = state.sessions.entry(id).or_default();
         *session += 1;
         *session
     }
@@ -65,20 +65,20 @@ impl Ledger {
     }
 
     pub(super) fn begin(&self, id: u32) -> usize {
-        let mut book = self.book();
-        book.entries.push(Entry { id, records: BTreeMap::new(), offset: None, outcome: Outcome::Void });
-        book.entries.len() - 1
+        let mut state = self.book();
+        state.entries.push(Entry { id, records: BTreeMap::new(), offset: None, outcome: Outcome::Void });
+        state.entries.len() - 1
     }
 
-    /// The next record of a transaction.
-    pub(super) fn write(&self, transaction: usize, place: &Place) -> Value {
-        let mut book = self.book();
-        let id = book.entries[transaction].id;
-        let next = book.numbers.entry(id).or_default();
+    /// Creates the next record of a transaction.
+    pub(super) fn write(&self, transaction: usize, partition_key: &Place) -> Value {
+        let mut state = self.book();
+        let id = state.entries[transaction].id;
+        let next = state.numbers.entry(id).or_default();
         *next += 1;
         let value = Value { lane: FIRST_LANE + id, number: *next };
-        book.of.insert(value, transaction);
-        book.entries[transaction].records.insert(value, place.clone());
+        state.of.insert(value, transaction);
+        state.entries[transaction].records.insert(value, partition_key.clone());
         value
     }
 
@@ -103,53 +103,54 @@ impl Ledger {
         self.book().offsets.insert(id, offset);
     }
 
-    /// A reader of what is committed was handed a record.
-    pub(super) fn read(&self, history: &History, place: &Place, offset: i64, value: Value) {
-        let mut book = self.book();
-        let outcome = book.of.get(&value).map(|of| book.entries[*of].outcome);
+    /// Records and checks a record that a `read_committed` reader received.
+    pub(super) fn read(&self, history: &History, partition_key: &Place, offset: i64, value: Value) {
+        let mut state = self.book();
+        let outcome = state.of.get(&value).map(|index| state.entries[*index].outcome);
         if matches!(outcome, None | Some(Outcome::Void)) {
             history.violated(format!(
-                "{value:?} was read from {place:?} at {offset}, its transaction is {outcome:?}"
+                "{value:?} was read from {partition_key:?} at {offset}, its transaction is {outcome:?}"
             ));
         }
-        let before = book.read.entry(place.clone()).or_default().insert(offset, value);
+        let before = state.read.entry(partition_key.clone()).or_default().insert(offset, value);
         if before.is_some_and(|before| before != value) {
-            history.violated(format!("{place:?} had {before:?} and {value:?} at offset {offset}"));
+            history.violated(format!("{partition_key:?} had {before:?} and {value:?} at offset {offset}"));
         }
     }
 
-    /// The logs at the end: each transaction is there whole or not at all, its offset with it, and readers saw what counts.
+    /// Checks the final logs: each transaction and its offset commit is either completely present or absent, and readers saw
+    /// exactly the committed records.
     pub(super) fn check(&self, history: &History, logs: &BTreeMap<Place, Visible>) {
-        let book = self.book();
+        let state = self.book();
         let mut offsets: BTreeMap<u32, i64> = BTreeMap::new();
-        let there: BTreeSet<Value> = logs.values().flat_map(BTreeMap::values).copied().collect();
+        let present: BTreeSet<Value> = logs.values().flat_map(BTreeMap::values).copied().collect();
         let total: usize = logs.values().map(BTreeMap::len).sum();
-        if there.len() != total {
-            history.violated(format!("{} records of transactions are there twice", total - there.len()));
+        if present.len() != total {
+            history.violated(format!("{} transactional records are duplicated", total - present.len()));
         }
-        for entry in &book.entries {
-            let found = entry.records.keys().filter(|value| there.contains(value)).count();
-            let is_whole = found == entry.records.len();
+        for entry in &state.entries {
+            let found = entry.records.keys().filter(|value| present.contains(value)).count();
+            let is_complete = found == entry.records.len();
             let is_fine = match entry.outcome {
                 Outcome::Void => found == 0,
-                Outcome::Unknown => is_whole || found == 0,
-                Outcome::Committed => is_whole,
+                Outcome::Unknown => is_complete || found == 0,
+                Outcome::Committed => is_complete,
             };
             if !is_fine {
-                history.violated(format!("{found} records are there of {entry:?}"));
+                history.violated(format!("the logs contain {found} records of {entry:?}"));
             }
-            if found > 0 && is_whole {
+            if found > 0 && is_complete {
                 offsets.extend(entry.offset.map(|offset| (entry.id, offset)));
             }
         }
-        for (place, read) in &book.read {
+        for (partition_key, read) in &state.read {
             let Some((last, _)) = read.last_key_value() else { continue };
-            let until: Vec<_> = logs[place].range(..=last).collect();
+            let until: Vec<_> = logs[partition_key].range(..=last).collect();
             if !read.iter().eq(until) {
-                history.violated(format!("a reader of {place:?} saw other records than are committed"));
+                history.violated(format!("a reader of {partition_key:?} saw other records than are committed"));
             }
         }
-        for (id, offset) in &book.offsets {
+        for (id, offset) in &state.offsets {
             let expected = offsets.get(id).copied().unwrap_or(-1);
             if *offset != expected {
                 history.violated(format!(
@@ -160,7 +161,7 @@ impl Ledger {
     }
 }
 
-/// What of a log counts, and the producers whose transactions are open.
+/// Returns the visible records of a log, and the first offset of each producer's open transaction.
 pub(super) fn settle(log: &[RecordBatch]) -> (Visible, BTreeMap<i64, i64>) {
     let (mut visible, mut open) = (Visible::new(), BTreeMap::<i64, (i64, Visible)>::new());
     for batch in log {

@@ -1,4 +1,4 @@
-//! A consumer with `isolation.level=read_committed`, which leaves out what was aborted as clients do.
+//! A consumer with `isolation.level=read_committed`. It skips aborted records in the same way as real clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::history::Place;
 const READ_COMMITTED: i8 = 1;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Reads partitions from their beginning until it is told to stop.
-pub(crate) async fn read(client: Client, ledger: Ledger, places: Vec<Place>) {
+/// Reads the partitions from their start until the client is stopped.
+pub(crate) async fn read(client: Client, txn_log: Ledger, partitions: Vec<Place>) {
     let admin = client.admin("committed");
-    let mut positions: BTreeMap<Place, i64> = places.into_iter().map(|place| (place, 0)).collect();
+    let mut positions: BTreeMap<Place, i64> = partitions.into_iter().map(|partition_key| (partition_key, 0)).collect();
     while !client.stop.is_cancelled() {
-        for (place, position) in &mut positions {
-            let _ = poll(&client, (&admin, &ledger), place, position).await;
+        for (partition_key, position) in &mut positions {
+            let _ = poll(&client, (&admin, &txn_log), partition_key, position).await;
         }
         sleep(PAUSE).await;
     }
@@ -33,20 +33,20 @@ pub(crate) async fn read(client: Client, ledger: Ledger, places: Vec<Place>) {
 
 async fn poll(
     client: &Client,
-    (admin, ledger): (&Admin, &Ledger),
-    place: &Place,
+    (admin, txn_log): (&Admin, &Ledger),
+    partition_key: &Place,
     position: &mut i64,
 ) -> Option<()> {
-    let (topic, connection) = connection_to_leader(admin, place).await?;
+    let (topic, connection) = connection_to_leader(admin, partition_key).await?;
     let partition = FetchPartition {
-        partition: place.1,
+        partition: partition_key.1,
         current_leader_epoch: -1,
         fetch_offset: *position,
         partition_max_bytes: 64 * 1024,
         ..Default::default()
     };
     let topics =
-        vec![FetchTopic { topic: place.0.as_str().into(), topic_id: topic.0, partitions: vec![partition] }];
+        vec![FetchTopic { topic: partition_key.0.as_str().into(), topic_id: topic.0, partitions: vec![partition] }];
     let request = FetchRequest {
         max_wait_ms: 100,
         min_bytes: 1,
@@ -54,8 +54,8 @@ async fn poll(
         topics,
         ..Default::default()
     };
-    let answer = connection.send(&request).await.ok()?;
-    let partition = answer.responses.into_iter().next()?.partitions.into_iter().next()?;
+    let response = connection.send(&request).await.ok()?;
+    let partition = response.responses.into_iter().next()?.partitions.into_iter().next()?;
     if ErrorCode::from(partition.error_code) != ErrorCode::None {
         return None;
     }
@@ -76,7 +76,7 @@ async fn poll(
             left_out.remove(&producer);
         } else if !header.attributes.is_transactional() || !left_out.contains(&producer) {
             for (offset, value) in values(std::slice::from_ref(&batch)).filter(|(at, _)| at >= position) {
-                ledger.read(&client.history, place, offset, value);
+                txn_log.read(&client.history, partition_key, offset, value);
                 count("committed records read", 1);
             }
         }

@@ -1,7 +1,8 @@
-//! A writer with a transactional id: it commits, aborts, falls silent, and now and then has a successor while it goes on.
+//! A writer with a transactional id. It commits, aborts or abandons transactions, and sometimes keeps running as a zombie after a
+//! successor has started.
 //!
-//! Every other id speaks version 2 of the protocol, where brokers add partitions to transactions and each transaction has an
-//! epoch of its own. The others speak the older one.
+//! Writers with an even id use version 2 of the transaction protocol, in which brokers add partitions to transactions and each
+//! transaction has its own epoch. The others use the older version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,19 +32,19 @@ use crate::node::OneThread;
 
 const TIMEOUT_MS: i32 = 4_000;
 const BATCHES_MAX: u64 = 4;
-/// How long a writer tries to get something into a transaction before it aborts it.
+/// How long a writer retries requests within a transaction before it aborts the transaction.
 const PATIENCE: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(60);
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
-/// One in so many transactions is left open, or has a successor that begins before it ends.
+/// One in `SILENT_ONE_IN` transactions is left open. One in `SUCCEEDED_ONE_IN` gets a successor that starts before it ends.
 const SILENT_ONE_IN: u64 = 15;
 const SUCCEEDED_ONE_IN: u64 = 10;
 
-/// What a request came to.
+/// The result of a request.
 enum Told {
     Done,
-    /// It may be sent again; whether it has happened is open, unless nothing can have.
+    /// The request may be retried. `is_open` is true if it may already have taken effect.
     Again {
         is_open: bool,
     },
@@ -70,7 +71,7 @@ impl Told {
     }
 }
 
-/// A producer that has the id, or had it.
+/// A producer that holds, or once held, the transactional id.
 #[derive(Debug, Clone)]
 struct Session {
     number: u64,
@@ -78,7 +79,7 @@ struct Session {
     sequences: BTreeMap<i32, i32>,
 }
 
-/// See the file.
+/// The simulated client for one transactional id.
 pub(crate) struct Writer {
     client: Client,
     ledger: Ledger,
@@ -86,25 +87,25 @@ pub(crate) struct Writer {
     random: Random,
     id: u32,
     places: Vec<Place>,
-    /// It speaks version 2 of the protocol.
+    /// True if the writer uses version 2 of the transaction protocol.
     has_epochs: bool,
     committed: i64,
     zombies: Vec<JoinHandle<()>>,
 }
 
 impl Writer {
-    pub(crate) fn new(client: Client, ledger: Ledger, id: u32, places: Vec<Place>) -> Self {
+    pub(crate) fn new(client: Client, txn_log: Ledger, id: u32, partitions: Vec<Place>) -> Self {
         let random = Random::new(client.seed ^ 0x7a ^ u64::from(id) << 48);
         let admin = client.admin("writer");
         let has_epochs = id.is_multiple_of(2);
-        Self { client, ledger, admin, random, id, places, has_epochs, committed: 0, zombies: Vec::new() }
+        Self { client, ledger: txn_log, admin, random, id, places: partitions, has_epochs, committed: 0, zombies: Vec::new() }
     }
 
     fn name(&self) -> String {
         format!("writer-{}", self.id)
     }
 
-    /// Writes until it is told to stop, which is when nothing is broken any more. Then it ends what is open.
+    /// Writes until the client is stopped, which happens after all faults are healed. Then ends any open transaction.
     pub(crate) async fn run(mut self) {
         while !self.client.stop.is_cancelled() {
             let mut session = self.begin().await;
@@ -130,12 +131,12 @@ impl Writer {
             coordinator_keys: vec![self.name().into()],
             ..Default::default()
         };
-        let answer = self.admin.connection().await.ok()?.send(&request).await.ok()?;
-        let found = answer.coordinators.first().filter(|found| found.error_code == 0)?.node_id;
+        let response = self.admin.connection().await.ok()?.send(&request).await.ok()?;
+        let found = response.coordinators.first().filter(|found| found.error_code == 0)?.node_id;
         self.admin.broker(NodeId(found)).await.ok()
     }
 
-    /// Takes the id over.
+    /// Takes over the transactional id with InitProducerId.
     async fn begin(&mut self) -> Session {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.name().into()),
@@ -144,11 +145,11 @@ impl Writer {
         };
         loop {
             if let Some(coordinator) = self.coordinator(TRANSACTION).await
-                && let Ok(answer) = coordinator.send_up_to(5, &request).await
-                && answer.error_code == 0
+                && let Ok(response) = coordinator.send_up_to(5, &request).await
+                && response.error_code == 0
             {
                 count("sessions of writers", 1);
-                let producer = (answer.producer_id, answer.producer_epoch);
+                let producer = (response.producer_id, response.producer_epoch);
                 return Session {
                     number: self.ledger.has_begun(self.id),
                     producer,
@@ -159,7 +160,7 @@ impl Writer {
         }
     }
 
-    /// One transaction; `None` where the session cannot go on.
+    /// Runs one transaction. Returns `None` if the session cannot continue.
     async fn transact(&mut self, session: &mut Session) -> Option<()> {
         let transaction = self.ledger.begin(self.id);
         let is_written = self.write_all(session, transaction).await;
@@ -175,11 +176,11 @@ impl Writer {
             return None;
         }
         self.end(session, transaction, is_commit).await?;
-        // What was sent and not answered may hold a sequence.
+        // End the session after a failed write, because a batch without a response may have used a sequence number.
         is_written
     }
 
-    /// The present session goes on beside its successor.
+    /// Continues the current session as a zombie, in parallel with its successor.
     fn leave_behind(&mut self, mut session: Session, transaction: usize, is_commit: bool) {
         let mut zombie = Self::new(self.client.clone(), self.ledger.clone(), self.id, self.places.clone());
         zombie.random = Random::new(self.random.draw());
@@ -199,15 +200,15 @@ impl Writer {
     async fn write_all(&mut self, session: &mut Session, transaction: usize) -> Option<()> {
         let until = Instant::now() + PATIENCE;
         for _ in 0..self.random.between(1, BATCHES_MAX) {
-            let place = self.random.pick(&self.places).cloned()?;
+            let partition_key = self.random.pick(&self.places).cloned()?;
             if !self.has_epochs {
-                self.add(session, &place, until).await?;
+                self.add(session, &partition_key, until).await?;
             }
-            self.produce(session, transaction, &place, until).await?;
+            self.produce(session, transaction, &partition_key, until).await?;
         }
         if self.random.one_in(3) {
             self.committed += 1;
-            // Offsets of a zombie and of its successor differ.
+            // The session number makes the offsets of a zombie and of its successor differ.
             let offset = self.committed * 1_000 + i64::try_from(session.number % 1_000).unwrap_or(0);
             self.commit_offset(session, offset, until).await?;
             self.ledger.commits_offset(transaction, offset);
@@ -215,10 +216,10 @@ impl Writer {
         Some(())
     }
 
-    /// Asks until there is an answer that lasts.
-    async fn insist(until: Instant, mut ask: impl AsyncFnMut() -> Option<ErrorCode>) -> Option<()> {
+    /// Retries a request until it succeeds, is rejected permanently, or `until` passes.
+    async fn insist(until: Instant, mut send: impl AsyncFnMut() -> Option<ErrorCode>) -> Option<()> {
         while Instant::now() < until {
-            match ask().await.map(Told::of) {
+            match send().await.map(Told::of) {
                 Some(Told::Done) => return Some(()),
                 Some(Told::Refused) => return None,
                 Some(Told::Again { .. }) | None => sleep(PAUSE).await,
@@ -227,8 +228,8 @@ impl Writer {
         None
     }
 
-    async fn add(&self, session: &Session, place: &Place, until: Instant) -> Option<()> {
-        let topic = AddPartitionsToTxnTopic { name: place.0.as_str().into(), partitions: vec![place.1] };
+    async fn add(&self, session: &Session, partition_key: &Place, until: Instant) -> Option<()> {
+        let topic = AddPartitionsToTxnTopic { name: partition_key.0.as_str().into(), partitions: vec![partition_key.1] };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.name().into(),
             v3_and_below_producer_id: session.producer.0,
@@ -237,8 +238,8 @@ impl Writer {
             ..Default::default()
         };
         Self::insist(until, async || {
-            let answer = self.coordinator(TRANSACTION).await?.send_at(3, &request).await.ok()?;
-            let topic = answer.results_by_topic_v3_and_below.first()?;
+            let response = self.coordinator(TRANSACTION).await?.send_at(3, &request).await.ok()?;
+            let topic = response.results_by_topic_v3_and_below.first()?;
             Some(topic.results_by_partition.first()?.partition_error_code.into())
         })
         .await
@@ -248,22 +249,22 @@ impl Writer {
         &mut self,
         session: &mut Session,
         transaction: usize,
-        place: &Place,
+        partition_key: &Place,
         until: Instant,
     ) -> Option<()> {
-        let next = session.sequences.entry(place.1).or_default();
+        let next = session.sequences.entry(partition_key.1).or_default();
         let (producer, epoch) = session.producer;
         let mut builder = BatchBuilder::default()
             .producer(ProducerId(producer), ProducerEpoch(epoch), *next)
             .transactional();
         for _ in 0..self.random.between(1, 3) {
-            let value = self.ledger.write(transaction, place).to_bytes(0);
+            let value = self.ledger.write(transaction, partition_key).to_bytes(0);
             builder.push(NewRecord { timestamp: Timestamp(0), value: Some(&value), ..NewRecord::default() });
             *next += 1;
         }
         let records = Some(Records::Bytes(builder.build().bytes().clone()));
-        let partition_data = vec![PartitionProduceData { index: place.1, records }];
-        let topic = TopicProduceData { name: place.0.as_str().into(), partition_data, ..Default::default() };
+        let partition_data = vec![PartitionProduceData { index: partition_key.1, records }];
+        let topic = TopicProduceData { name: partition_key.0.as_str().into(), partition_data, ..Default::default() };
         let request = ProduceRequest {
             transactional_id: Some(self.name().into()),
             acks: -1,
@@ -272,9 +273,9 @@ impl Writer {
         };
         let version = if self.has_epochs { 12 } else { 11 };
         Self::insist(until, async || {
-            let (_, connection) = connection_to_leader(&self.admin, place).await?;
-            let answer = connection.send_at(version, &request).await.ok()?;
-            Some(answer.responses.first()?.partition_responses.first()?.error_code.into())
+            let (_, connection) = connection_to_leader(&self.admin, partition_key).await?;
+            let response = connection.send_at(version, &request).await.ok()?;
+            Some(response.responses.first()?.partition_responses.first()?.error_code.into())
         })
         .await
     }
@@ -315,13 +316,13 @@ impl Writer {
         };
         let version = if self.has_epochs { 5 } else { 4 };
         Self::insist(until, async || {
-            let answer = self.coordinator(GROUP).await?.send_at(version, &request).await.ok()?;
-            Some(answer.topics.first()?.partitions.first()?.error_code.into())
+            let response = self.coordinator(GROUP).await?.send_at(version, &request).await.ok()?;
+            Some(response.topics.first()?.partitions.first()?.error_code.into())
         })
         .await
     }
 
-    /// Ends a transaction; `None` where the session cannot go on.
+    /// Ends a transaction. Returns `None` if the session cannot continue.
     async fn end(&mut self, session: &mut Session, transaction: usize, is_commit: bool) -> Option<()> {
         let request = EndTxnRequest {
             transactional_id: self.name().into(),
@@ -336,16 +337,16 @@ impl Writer {
         let until = Instant::now() + PATIENCE;
         while Instant::now() < until {
             let was_over = self.ledger.is_over(self.id, session.number);
-            let answer = match self.coordinator(TRANSACTION).await {
+            let response = match self.coordinator(TRANSACTION).await {
                 Some(coordinator) => coordinator.send_at(if self.has_epochs { 5 } else { 3 }, &request).await,
                 None => {
                     sleep(PAUSE).await;
                     continue;
                 }
             };
-            let told =
-                answer.as_ref().map_or(Told::Again { is_open: true }, |it| Told::of(it.error_code.into()));
-            match told {
+            let outcome =
+                response.as_ref().map_or(Told::Again { is_open: true }, |it| Told::of(it.error_code.into()));
+            match outcome {
                 Told::Done => {
                     if was_over && !may_have_happened {
                         self.client
@@ -355,8 +356,8 @@ impl Writer {
                     if is_commit {
                         self.ledger.committed(transaction);
                     }
-                    if let Some(answer) = answer.ok().filter(|_| self.has_epochs) {
-                        session.producer = (answer.producer_id, answer.producer_epoch);
+                    if let Some(response) = response.ok().filter(|_| self.has_epochs) {
+                        session.producer = (response.producer_id, response.producer_epoch);
                         session.sequences.clear();
                     }
                     return Some(());
@@ -374,7 +375,7 @@ impl Writer {
         None
     }
 
-    /// What the writer's group has committed, -1 for nothing; `None` while a transaction is open.
+    /// Returns the committed offset of the writer's group, or -1 if it has none. Returns `None` while a transaction is open.
     async fn committed_offset(&self) -> Option<i64> {
         let (topic, index) = self.places.first()?;
         let topics = vec![OffsetFetchRequestTopics {
@@ -388,8 +389,8 @@ impl Writer {
             ..Default::default()
         };
         let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
-        let answer = self.coordinator(GROUP).await?.send_at(8, &request).await.ok()?;
-        let group = answer.groups.into_iter().next().filter(|group| group.error_code == 0)?;
+        let response = self.coordinator(GROUP).await?.send_at(8, &request).await.ok()?;
+        let group = response.groups.into_iter().next().filter(|group| group.error_code == 0)?;
         let partition = group.topics.first()?.partitions.first()?;
         (partition.error_code == 0).then_some(partition.committed_offset)
     }

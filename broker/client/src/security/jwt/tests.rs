@@ -1,4 +1,4 @@
-//! Tokens of RFC 7515, and tokens that say one thing too much, too little or wrong.
+//! Tests with the tokens of RFC 7515, and with tokens that have an extra, missing or wrong claim.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
@@ -20,7 +20,7 @@ fn mk_rules() -> TokenRules {
     }
 }
 
-/// A key and the set that holds its public half, with `more` said of it.
+/// Returns a new signing key and a key set with its public key. `more` holds extra JWK fields.
 fn mk_key(more: Value) -> (EncodingKey, KeySet) {
     let pair = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new()).unwrap();
     let key = EncodingKey::from_ec_der(pair.as_ref());
@@ -36,7 +36,7 @@ fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// Claims that [`mk_rules`] accept, but for `changes`.
+/// Returns claims that [`mk_rules`] accepts, with `changes` applied.
 fn mk_claims(changes: &Value) -> Value {
     let now = seconds(SystemTime::now());
     let mut claims = json!({
@@ -139,7 +139,7 @@ fn keys_are_found_by_id_and_use() {
         let header = Header { kid: id.map(str::to_owned), ..Header::new(Algorithm::ES256) };
         jsonwebtoken::encode(&header, &mk_claims(&json!({})), key).unwrap()
     };
-    for (said, id, is_found) in [
+    for (jwk_fields, id, is_found) in [
         (json!({"kid": "k"}), Some("k"), true),
         (json!({"kid": "k"}), None, true),
         (json!({"kid": "k", "use": "sig"}), Some("k"), true),
@@ -148,10 +148,10 @@ fn keys_are_found_by_id_and_use() {
         (json!({"kid": "k", "alg": "unheard of"}), Some("k"), false),
         (json!({}), Some("k"), false),
     ] {
-        let (key, keys) = mk_key(said.clone());
+        let (key, keys) = mk_key(jwk_fields.clone());
         let token = sign(id, &key);
-        assert_eq!(keys.has_key_of(&token), is_found, "{said}");
-        assert_eq!(mk_rules().check(&token, &keys).is_ok(), is_found, "{said}");
+        assert_eq!(keys.has_key_of(&token), is_found, "{jwk_fields}");
+        assert_eq!(mk_rules().check(&token, &keys).is_ok(), is_found, "{jwk_fields}");
     }
     let (key, keys) = mk_key(json!({"kid": "k"}));
     let secret = EncodingKey::from_secret(b"secret").unwrap();
@@ -159,11 +159,11 @@ fn keys_are_found_by_id_and_use() {
     let shared = jsonwebtoken::encode(&shared, &mk_claims(&json!({})), &secret).unwrap();
     assert!(
         mk_rules().check(&shared, &keys).unwrap_err().reason.contains("no key"),
-        "a secret signs nothing"
+        "HMAC keys are ignored"
     );
     let long = mk_rules().check(&sign(Some(&"x".repeat(10_000)), &key), &keys).unwrap_err().reason;
     assert!(long.len() < 200, "{long}");
-    assert!(keys.has_key_of("garbage"), "nobody looks for a key of garbage");
+    assert!(keys.has_key_of("garbage"), "a malformed token must not trigger a key lookup");
 }
 
 #[test]
@@ -203,6 +203,6 @@ fn unsigned_tokens_say_that_they_are() {
         let reason = rules.check_unsigned(&token).err().map(|it| it.reason).unwrap_or_default();
         assert!(reason.contains(expected) && reason.is_empty() == expected.is_empty(), "{token}: {reason}");
         let (_, keys) = mk_key(json!({}));
-        assert!(mk_rules().check(&token, &keys).is_err(), "where signed ones are wanted");
+        assert!(mk_rules().check(&token, &keys).is_err(), "the check for signed tokens must reject it");
     }
 }

@@ -1,15 +1,15 @@
-//! Keys that are only ever set while a broker runs: how fast replicas are moved (KIP-73). No page and no description lists
-//! them, as in Apache Kafka; `kafka-reassign-partitions.sh --throttle` sets them.
+//! Replication throttles, which can only be set dynamically (KIP-73). As in Apache Kafka, the reference page and configuration
+//! descriptions do not list them. `kafka-reassign-partitions.sh --throttle` sets them.
 //!
 //! Source: `QuotaConfig` of Apache Kafka 4.3.1.
 
 use super::super::{Valid, table::keys};
 
 keys! {
-    /// Bytes a second that this broker sends to followers of throttled partitions that are not in sync.
+    /// Bytes per second that this broker sends to out-of-sync followers of throttled partitions.
     LEADER_REPLICATION_THROTTLED_RATE "leader.replication.throttled.rate" Long = Some("9223372036854775807"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Bytes a second that this broker fetches of throttled partitions in which it is not in sync.
+    /// Bytes per second that this broker fetches for its out-of-sync replicas of throttled partitions.
     FOLLOWER_REPLICATION_THROTTLED_RATE "follower.replication.throttled.rate" Long = Some("9223372036854775807"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Bytes a second that are moved between log directories.
+    /// Bytes per second that are moved between log directories.
     REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND "replica.alter.log.dirs.io.max.bytes.per.second" Long = Some("9223372036854775807"), Valid::AtLeast(0), ClusterWide, Medium;
 }

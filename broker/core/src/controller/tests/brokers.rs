@@ -1,21 +1,21 @@
-//! Brokers come, live, and go: registrations, heartbeats, sessions, and the changes of partitions that follow.
+//! Tests of broker registrations, heartbeats and sessions, and of the partition changes that they cause.
 
 use super::*;
 use crate::controller::{BrokerRegistration, ProcessGone, UnregisterBroker};
 use crate::controller::{Heartbeat, RECORDS_PER_BATCH_MAX};
 use crate::metadata::PartitionImage;
 
-/// Refusals as code and message.
+/// An error code and message.
 pub(super) type Refused = (ErrorCode, String);
 
-/// A controller with node id 100 that brokers register with, at a time of its own.
+/// A controller with node id 100 and a virtual clock.
 pub(super) struct Cluster {
     pub(super) quorum: Quorum,
     pub(super) now: i64,
 }
 
 impl Cluster {
-    /// Brokers 1 to `brokers`, unfenced.
+    /// Creates a cluster with unfenced brokers 1 to `brokers`.
     pub(super) fn new(brokers: i32) -> Self {
         let mut cluster = Self { quorum: Quorum::empty(100), now: 1_000 };
         (1..=brokers).for_each(|id| cluster.start(id));
@@ -32,9 +32,9 @@ impl Cluster {
             ControllerRequest::BrokerRegistration(BrokerRegistration { request, tells_previous_epoch: true });
         match self.ask(request).1 {
             ControllerReply::Registration(Ok(epoch)) => Ok(epoch),
-            ControllerReply::Registration(Err(refusal)) => {
+            ControllerReply::Registration(Err(rejection)) => {
                 assert_eq!(*self.image(), before);
-                Err((refusal.code, refusal.message.unwrap_or_default()))
+                Err((rejection.code, rejection.message.unwrap_or_default()))
             }
             other => panic!("{other:?}"),
         }
@@ -45,7 +45,7 @@ impl Cluster {
         self.unfence(id);
     }
 
-    /// Registers the next process of a broker, which knows the epoch of the one before.
+    /// Registers a new incarnation of a broker that reports the epoch of the previous one.
     fn replace(&mut self, id: i32, start: i64) -> Result<i64, Refused> {
         let previous_broker_epoch = self.image().broker(NodeId(id)).map_or(-1, |broker| broker.epoch);
         self.register(BrokerRegistrationRequest { previous_broker_epoch, ..incarnation(id, start) })
@@ -57,7 +57,7 @@ impl Cluster {
         assert!(!heartbeat.unwrap().is_fenced);
     }
 
-    /// A heartbeat of a broker that has seen everything and wants nothing new.
+    /// Returns a heartbeat of a caught-up broker that requests neither fencing nor shutdown.
     pub(super) fn mk_heartbeat(&self, id: i32) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: id,
@@ -75,12 +75,12 @@ impl Cluster {
         request: BrokerHeartbeatRequest,
     ) -> (Vec<MetadataRecord>, Result<Heartbeat, ErrorCode>) {
         match self.ask(ControllerRequest::BrokerHeartbeat(request)) {
-            (records, ControllerReply::Heartbeat(reply)) => (records, reply.map_err(|refusal| refusal.code)),
+            (records, ControllerReply::Heartbeat(reply)) => (records, reply.map_err(|rejection| rejection.code)),
             (_, other) => panic!("{other:?}"),
         }
     }
 
-    /// Lets time pass, with everything that becomes due.
+    /// Advances the clock to `now` and handles every deadline on the way.
     pub(super) fn wait_until(&mut self, now: i64) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         while let Some(due) = self.quorum.0.next_deadline().filter(|due| due.0 <= now) {
@@ -205,24 +205,24 @@ fn another_incarnation_waits_for_the_end_of_the_session() {
     assert!(!cluster.image().broker(NodeId(1)).unwrap().fenced);
     let gone = ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(1), broker_epoch: epoch });
     assert_eq!(cluster.ask(gone).1, ControllerReply::Done(Ok(())));
-    assert!(cluster.register(elsewhere(1, 7)).unwrap() > epoch, "it has ended");
+    assert!(cluster.register(elsewhere(1, 7)).unwrap() > epoch, "the old process has exited");
 
     let mut cluster = Cluster::new(2);
     let duplicate = cluster.register(incarnation(1, 7)).unwrap_err();
     assert_eq!(duplicate.0, ErrorCode::DuplicateBrokerRegistration, "a copied configuration");
-    assert!(cluster.replace(1, 7).is_ok(), "who holds its directory has seen it end");
+    assert!(cluster.replace(1, 7).is_ok(), "holding the directory proves that the old process exited");
     let mut cluster = Cluster::new(2);
     cluster.wait_until(20_000);
-    assert!(cluster.register(elsewhere(1, 7)).is_ok(), "it was silent for too long");
+    assert!(cluster.register(elsewhere(1, 7)).is_ok(), "the old session has expired");
     let mut cluster = Cluster::new(2);
     let stop = BrokerHeartbeatRequest { want_shut_down: true, ..cluster.mk_heartbeat(1) };
     assert!(cluster.heartbeat(stop).1.unwrap().should_shut_down);
-    assert!(cluster.register(elsewhere(1, 7)).is_ok(), "it stopped in order");
+    assert!(cluster.register(elsewhere(1, 7)).is_ok(), "the old process shut down cleanly");
     let mut quorum = Quorum::empty(1);
     quorum.restart_broker(1);
     let mut cluster = Cluster { quorum, now: 0 };
     cluster.heartbeat(cluster.mk_heartbeat(1)).1.unwrap();
-    assert!(cluster.register(elsewhere(1, 7)).is_ok(), "this very process has taken its place");
+    assert!(cluster.register(elsewhere(1, 7)).is_ok(), "the broker runs in the controller's own process");
 }
 
 #[test]
@@ -230,13 +230,13 @@ fn broker_is_unfenced_when_it_has_seen_its_registration_and_leads_what_nobody_le
     let mut cluster = Cluster::new(1);
     cluster.quorum.create(manual("t", &[(0, &[1])])).unwrap();
     let epoch = cluster.replace(1, 7).unwrap();
-    assert_eq!(cluster.state(0), (-1, vec![1], vec![]), "nobody else has what it has");
+    assert_eq!(cluster.state(0), (-1, vec![1], vec![]), "the last ISR member stays in the ISR");
     let early = BrokerHeartbeatRequest { current_metadata_offset: epoch - 1, ..cluster.mk_heartbeat(1) };
     let (records, heartbeat) = cluster.heartbeat(early);
     let fenced = Heartbeat { is_caught_up: false, is_fenced: true, should_shut_down: false };
     assert_eq!((records, heartbeat), (vec![], Ok(fenced)));
-    let patient = BrokerHeartbeatRequest { want_fence: true, ..cluster.mk_heartbeat(1) };
-    assert_eq!(cluster.heartbeat(patient), (vec![], Ok(Heartbeat { is_caught_up: true, ..fenced })));
+    let stay_fenced = BrokerHeartbeatRequest { want_fence: true, ..cluster.mk_heartbeat(1) };
+    assert_eq!(cluster.heartbeat(stay_fenced), (vec![], Ok(Heartbeat { is_caught_up: true, ..fenced })));
 
     let (records, heartbeat) = cluster.heartbeat(cluster.mk_heartbeat(1));
     let expected: [MetadataRecord; 2] = [
@@ -293,7 +293,7 @@ fn sessions_begin_anew_with_a_new_controller_and_after_a_pause_of_it() {
     let settings = cluster.quorum.0.settings.clone();
     let mut next = Controller::new(settings, cluster.image().clone(), Timestamp(50_000), 1);
     assert_eq!(next.next_deadline(), Some(Timestamp(59_001)));
-    assert_eq!(next.on_deadline(Timestamp(70_000)).records, [], "it did not run itself");
+    assert_eq!(next.on_deadline(Timestamp(70_000)).records, [], "the controller was paused");
     assert_eq!(next.next_deadline(), Some(Timestamp(79_001)));
     assert_eq!(next.on_deadline(Timestamp(79_001)).records.len(), 1);
 }
@@ -319,7 +319,7 @@ fn broker_that_shuts_down_hands_over_what_it_leads_first() {
     assert_eq!(records, expected);
     assert!(!heartbeat.unwrap().should_shut_down);
     let waits = cluster.heartbeat(stop(&cluster));
-    assert!(waits.0.is_empty() && !waits.1.unwrap().should_shut_down, "the other has not seen it");
+    assert!(waits.0.is_empty() && !waits.1.unwrap().should_shut_down, "broker 2 has not replayed the change");
     cluster.heartbeat(cluster.mk_heartbeat(2)).1.unwrap();
     let (records, heartbeat) = cluster.heartbeat(stop(&cluster));
     let fence = BrokerRegistrationChangeRecord { fenced: 1, ..registration_change(1, epoch) };
@@ -336,7 +336,7 @@ fn last_replica_of_the_isr_keeps_its_place_and_its_broker_stays_until_it_is_fenc
     assert_eq!(cluster.state(0), (-1, vec![1], vec![]));
     cluster.heartbeat(cluster.mk_heartbeat(2)).1.unwrap();
     let stop = BrokerHeartbeatRequest { want_shut_down: true, ..cluster.mk_heartbeat(1) };
-    assert!(cluster.heartbeat(stop).1.unwrap().should_shut_down, "it leads nothing any more");
+    assert!(cluster.heartbeat(stop).1.unwrap().should_shut_down, "the broker leads no partitions");
 }
 
 #[test]
@@ -371,7 +371,7 @@ fn broker_leaves_the_isr_of_what_is_in_an_offline_directory() {
         .into(),
     ];
     assert_eq!(records, expected);
-    assert_eq!(cluster.heartbeat(failed).0, [], "it is known");
+    assert_eq!(cluster.heartbeat(failed).0, [], "the failure is already recorded");
     let cordon =
         BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![directory(32)]), ..cluster.mk_heartbeat(3) };
     assert_eq!(cluster.heartbeat(cordon.clone()).0.len(), 1);
@@ -383,11 +383,11 @@ fn broker_leaves_the_isr_of_what_is_in_an_offline_directory() {
 fn unregistered_broker_is_forgotten() {
     let mut cluster = Cluster::new(2);
     cluster.quorum.create(manual("t", &[(0, &[1, 2])])).unwrap();
-    let forget = ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(1) });
-    assert_eq!(cluster.ask(forget.clone()).1, ControllerReply::Done(Ok(())));
+    let unregister = ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(1) });
+    assert_eq!(cluster.ask(unregister.clone()).1, ControllerReply::Done(Ok(())));
     assert_eq!(cluster.state(0), (2, vec![2], vec![]));
-    let ControllerReply::Done(Err(refusal)) = cluster.ask(forget).1 else { panic!("it is gone") };
-    assert_eq!(refusal.code, ErrorCode::BrokerIdNotRegistered);
+    let ControllerReply::Done(Err(rejection)) = cluster.ask(unregister).1 else { panic!("the broker is already unregistered") };
+    assert_eq!(rejection.code, ErrorCode::BrokerIdNotRegistered);
 }
 
 #[test]
@@ -420,7 +420,7 @@ fn broker_that_leads_ten_thousand_partitions_is_fenced_in_one_transaction() {
     }
     let next = cluster.image().next_offset().0;
     let epoch = cluster.replace(1, 99).unwrap();
-    assert_eq!(epoch, next + 1 + 11_000, "its own offset within the transaction");
+    assert_eq!(epoch, next + 1 + 11_000, "the epoch is the record's offset in the transaction");
     assert_eq!(cluster.epoch(1), epoch);
 }
 
@@ -445,13 +445,13 @@ fn broker_that_ended_without_its_epoch_is_eligible_no_more() {
         assert_eq!(cluster.state(0), (1, vec![1], vec![2]));
         let lost = BrokerRegistrationRequest { previous_broker_epoch: -1, ..incarnation(2, 8) };
         cluster.register(lost).unwrap();
-        assert_eq!(cluster.state(0), (1, vec![1], vec![]), "2 may have lost what it had");
+        assert_eq!(cluster.state(0), (1, vec![1], vec![]), "broker 2 may have lost records");
         cluster.ask(gone(&cluster, 1));
         let previous_broker_epoch = if is_clean { cluster.epoch(1) } else { -1 };
         cluster.register(BrokerRegistrationRequest { previous_broker_epoch, ..incarnation(1, 9) }).unwrap();
         assert_eq!(cluster.state(0), ended);
         cluster.unfence(2);
-        assert_eq!(cluster.state(0).0, -1, "2 knows nothing of what was committed without it");
+        assert_eq!(cluster.state(0).0, -1, "broker 2 may lack committed records");
         cluster.unfence(1);
         let (leader, isr, eligible) = cluster.state(0);
         let recovery = cluster.partition(0).leader_recovery_state;
@@ -477,8 +477,8 @@ fn new_partitions_are_placed_on_brokers_that_stay_and_have_room() {
     assert_eq!(leaders, [0, 4, 4, 0, 0]);
     let cordoned =
         "The manual partition assignment includes broker 3, but all its log directories are cordoned.";
-    let refused = Err((ErrorCode::InvalidReplicaAssignment, cordoned.to_owned()));
-    assert_eq!(cluster.quorum.create(manual("v", &[(0, &[3])])), refused);
+    let rejected = Err((ErrorCode::InvalidReplicaAssignment, cordoned.to_owned()));
+    assert_eq!(cluster.quorum.create(manual("v", &[(0, &[3])])), rejected);
     let few = cluster.quorum.create(mk_topic("v", 1, 3)).unwrap_err();
     assert_eq!(few.0, ErrorCode::InvalidReplicationFactor);
     let gone =
@@ -489,6 +489,6 @@ fn new_partitions_are_placed_on_brokers_that_stay_and_have_room() {
     assert_eq!(
         (partition.leader.0, partition.isr.len()),
         (1, 1),
-        "a fenced one gets its replica and leads nothing"
+        "a fenced broker gets a replica but does not lead"
     );
 }

@@ -1,4 +1,4 @@
-//! Quotas of clients: what may be set, what becomes a record, and what holds changes of partitions back.
+//! Tests of client quotas: validation, the resulting records, and the controller mutation quota.
 
 use milena_protocol::messages::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
 
@@ -73,13 +73,13 @@ fn what_cannot_be_meant_is_refused_and_changes_nothing() {
         (&[("user", user)], &[("consumer_byte_rate", Some(1e19))]),
         (&[("user", user)], &[("request_percentage", Some(-1.0))]),
         (&[("ip", None)], &[("connection_creation_rate", Some(3e9))]),
-        // One that could be set stays unset beside one that cannot.
+        // A valid change is not applied if another change for the same entity is invalid.
         (&[("user", user)], &[rate, ("no_such_key", Some(1.0))]),
     ];
     let mut quorum = Quorum::new();
     for (names, ops) in table {
         let (records, results) = quorum.alter_quotas(vec![entry(names, ops)]);
-        let code = results[0].as_ref().map(|refusal| refusal.code);
+        let code = results[0].as_ref().map(|rejection| rejection.code);
         assert_eq!((records, code), (0, Some(ErrorCode::InvalidRequest)), "{names:?} {ops:?}");
     }
     let twice = vec![entry(&[("user", user)], &[rate]), entry(&[("user", user)], &[rate])];
@@ -101,17 +101,17 @@ fn client_that_changes_too_much_is_refused_or_waits() {
             replication_factor: 1,
             ..Default::default()
         };
-        let question = CreateTopics { topics: vec![topic], validate_only: false };
+        let request = CreateTopics { topics: vec![topic], validate_only: false };
         let client = Client { user: user.into(), client_id: "".into(), is_strict };
-        let (_, reply) = quorum.ask_at(Timestamp(now), ForClient { client, question }.into_request());
+        let (_, reply) = quorum.ask_at(Timestamp(now), ForClient { client, question: request }.into_request());
         let (mut results, wait_ms) = ForClient::<CreateTopics>::answer(reply).unwrap();
-        (results.remove(0).1.err().map(|refusal| refusal.code), wait_ms)
+        (results.remove(0).1.err().map(|rejection| rejection.code), wait_ms)
     };
     let throttled = Some(ErrorCode::ThrottlingQuotaExceeded);
-    assert_eq!(create(0, "alice", true, "a"), (None, 0), "eleven at once, and what began before that");
+    assert_eq!(create(0, "alice", true, "a"), (None, 0), "the burst is 11, but a started topic may exceed it");
     assert_eq!(create(0, "alice", true, "b"), (throttled, 1_000));
     assert_eq!(create(0, "bob", true, "b"), (None, 0));
     assert_eq!(create(1_000, "alice", true, "c"), (None, 0));
     assert_eq!(create(1_000, "alice", false, "d"), (None, 24_000), "an old client is served, and waits");
-    assert_eq!(create(1_000, "alice", false, "__consumer_offsets"), (None, 0), "made for all");
+    assert_eq!(create(1_000, "alice", false, "__consumer_offsets"), (None, 0), "internal topics are not charged");
 }

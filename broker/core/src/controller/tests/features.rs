@@ -1,4 +1,4 @@
-//! Feature levels, and what comes with them.
+//! Tests of feature level updates and their side effects.
 
 use crate::controller::{ProcessGone, UpdateFeatures};
 use milena_protocol::messages::metadata_records::register_controller_record::ControllerFeature;
@@ -20,15 +20,15 @@ fn feature_levels_change_as_far_as_everybody_supports_them() {
         let (records, reply) =
             quorum.ask(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only }));
         let ControllerReply::Done(result) = reply else { panic!("{reply:?}") };
-        let refused =
-            |refusal: crate::controller::Refusal| (refusal.code, refusal.message.unwrap_or_default());
-        result.map(|()| records.len()).map_err(refused)
+        let rejected =
+            |rejection: crate::controller::Refusal| (rejection.code, rejection.message.unwrap_or_default());
+        result.map(|()| records.len()).map_err(rejected)
     };
     let (metadata, kraft, group) = ("metadata.version", "kraft.version", "streams.version");
     assert_eq!(update(&[(metadata, 30, 1)], false), Ok(1));
     assert_eq!(update(&[(metadata, 30, 1)], true), Ok(0));
     assert_eq!(update(&[(kraft, 1, 1), (group, 0, 2)], false), Ok(1));
-    assert_eq!(update(&[(metadata, 29, 1), (metadata, 30, 1)], false), Ok(1), "the last counts");
+    assert_eq!(update(&[(metadata, 29, 1), (metadata, 30, 1)], false), Ok(1), "the last update is used");
     let downgrade = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                      unsafe downgrade.";
     for (name, level, kind, reason) in [
@@ -42,8 +42,8 @@ fn feature_levels_change_as_far_as_everybody_supports_them() {
         ("nope", 0, 1, "Feature nope not found."),
     ] {
         let message = format!("Invalid update version {level} for feature {name}. {reason}");
-        let refused = Err((ErrorCode::InvalidUpdateVersion, message));
-        assert_eq!(update(&[(metadata, 30, 1), (name, level, kind)], false), refused);
+        let rejected = Err((ErrorCode::InvalidUpdateVersion, message));
+        assert_eq!(update(&[(metadata, 30, 1), (name, level, kind)], false), rejected);
     }
     quorum.0.replay(&FeatureLevelRecord { name: group.into(), feature_level: 1 }.into());
     let lower = |upgrade_type| {
@@ -56,15 +56,15 @@ fn feature_levels_change_as_far_as_everybody_supports_them() {
         ControllerRequest::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: false })
     };
     assert!(matches!(quorum.ask(lower(1)).1, ControllerReply::Done(Err(_))));
-    assert_eq!(quorum.ask(lower(2)).1, ControllerReply::Done(Ok(())), "what is kept can be given up");
+    assert_eq!(quorum.ask(lower(2)).1, ControllerReply::Done(Ok(())), "an unimplemented feature can be disabled");
     assert_eq!(quorum.image().features().get(group), None);
     quorum.0.replay(&RegisterBrokerRecord { broker_id: 2, ..Default::default() }.into());
     let updates =
         vec![FeatureUpdateKey { feature: metadata.into(), max_version_level: 30, ..Default::default() }];
     let (_, reply) =
         quorum.ask(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only: false }));
-    let ControllerReply::Done(Err(refusal)) = reply else { panic!("{reply:?}") };
-    assert!(refusal.message.unwrap().ends_with("Broker 2 does not support this feature."));
+    let ControllerReply::Done(Err(rejection)) = reply else { panic!("{reply:?}") };
+    assert!(rejection.message.unwrap().ends_with("Broker 2 does not support this feature."));
 }
 
 fn raise(feature: &str, max_version_level: i16, upgrade_type: i8) -> ControllerRequest {
@@ -75,7 +75,7 @@ fn raise(feature: &str, max_version_level: i16, upgrade_type: i8) -> ControllerR
 
 fn refusal(reply: ControllerReply) -> String {
     match reply {
-        ControllerReply::Done(Err(refusal)) => refusal.message.unwrap_or_default(),
+        ControllerReply::Done(Err(rejection)) => rejection.message.unwrap_or_default(),
         other => panic!("{other:?}"),
     }
 }
@@ -124,9 +124,9 @@ fn eligible_leader_replicas_need_one_minimum_for_all_brokers() {
         FeatureLevelRecord { name: elr.into(), feature_level: 1 }.into(),
     ];
     assert_eq!((records.as_slice(), reply), (&expected[..], ControllerReply::Done(Ok(()))));
-    assert_eq!(cluster.ask(raise(elr, 1, 1)).0.len(), 1, "it is as it must be");
+    assert_eq!(cluster.ask(raise(elr, 1, 1)).0.len(), 1, "the configuration is already correct");
     let levels = [FeatureLevelRecord { name: elr.into(), feature_level: 1 }.into()];
-    assert_eq!(bootstrap_records(levels, 2)[2], config("", Some("2")).into(), "of a new cluster too");
+    assert_eq!(bootstrap_records(levels, 2)[2], config("", Some("2")).into(), "a new cluster sets it too");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn change_of_the_minimum_makes_nobody_eligible_by_the_former_one() {
     assert_eq!((cluster.state(0), cluster.state(1)), ((1, vec![1, 2], vec![]), (1, vec![1, 2], vec![])));
 }
 
-/// Apache Kafka forgets them, and nobody leads the partition when the broker is back.
+/// Apache Kafka clears the ELR here, so the partition stays leaderless when the broker returns.
 #[test]
 fn replicas_that_alone_have_everything_stay_eligible_whatever_becomes_of_the_rule() {
     let alter = |kind: ResourceType, name: &'static str| {

@@ -1,4 +1,5 @@
-//! Replicas whose logs are gone: nobody takes them for in sync, and they lead only where a person, or the topic, allows it.
+//! Tests of replicas that have lost their log. They leave the ISR, and lead only if an admin or the topic's configuration allows
+//! it.
 
 use super::brokers::Cluster;
 use super::*;
@@ -11,8 +12,8 @@ fn second(broker: i32) -> Uuid {
 }
 
 impl Cluster {
-    /// Three brokers with two directories each, which keep eligible replicas, and the partitions 0 and 1 on all of them: those
-    /// of 1 are in the second directories.
+    /// Creates three brokers with two directories each and ELR enabled. Partitions 0 and 1 have a replica on every broker.
+    /// Partition 1 is in the second directories.
     fn with_two_directories() -> Self {
         let mut cluster = Self::new(0);
         cluster.enable_elr();
@@ -26,7 +27,7 @@ impl Cluster {
         cluster
     }
 
-    /// The next process of a broker takes its place with these directories, and is unfenced.
+    /// Registers a new incarnation of a broker with these directories and unfences it.
     fn come_with(&mut self, id: i32, is_clean: bool, log_dirs: &[Uuid]) {
         self.register_with(id, is_clean, log_dirs);
         self.unfence(id);
@@ -67,7 +68,7 @@ fn replica_whose_directory_does_not_come_back_is_not_eligible() {
     assert_eq!(cluster.state(1).0, -1);
     cluster.unfence(3);
     assert_eq!(cluster.state(1), (3, vec![3], vec![]));
-    assert_eq!(cluster.assign(1, directory(1), None, 1), Ok(0), "it has to be filled first");
+    assert_eq!(cluster.assign(1, directory(1), None, 1), Ok(0), "the replica must catch up first");
     cluster.alter(cluster.mk_alteration(1, &[3, 1])).1.unwrap();
     assert_eq!(cluster.assign(1, directory(1), None, 1), Ok(1));
     assert_eq!(cluster.partition(1).directory(NodeId(1)), Some(directory(1)));
@@ -86,8 +87,8 @@ fn replica_that_is_reported_as_lost_leads_only_when_that_is_asked_for() {
     assert_eq!(cluster.state(0), (-1, vec![], vec![2]));
     cluster.unfence(1);
     assert_eq!(cluster.state(0).0, -1);
-    let refused = cluster.elect(0, 0).unwrap_err();
-    assert_eq!(refused.0, ErrorCode::PreferredLeaderNotAvailable);
+    let rejected = cluster.elect(0, 0).unwrap_err();
+    assert_eq!(rejected.0, ErrorCode::PreferredLeaderNotAvailable);
     cluster.elect(1, 0).unwrap();
     assert_eq!(cluster.state(0), (1, vec![1], vec![]));
     let partition = cluster.partition(0);
@@ -103,7 +104,7 @@ fn partition_without_any_log_begins_anew_where_losses_are_allowed() {
         cluster.assign(id, LOST, None, 0).unwrap();
         cluster.unfence(id);
     }
-    assert_eq!(cluster.state(0), (-1, vec![], vec![]), "everything is gone, and nobody decided");
+    assert_eq!(cluster.state(0), (-1, vec![], vec![]), "all logs are lost and unclean election is off");
     cluster.quorum.alter(ResourceType::Topic, "t", &allow).unwrap();
     (1..=38).for_each(|second| {
         cluster.wait_until(second * 8_000);
@@ -127,7 +128,7 @@ fn partition_whose_disk_does_not_come_back_begins_anew_when_a_person_asks() {
     assert_eq!(cluster.partition(0).directory(NodeId(1)), Some(directory(1)));
 }
 
-/// All brokers end at once, and a new controller has heard of none of them yet.
+/// Simulates a full cluster restart: the new controller has not received any heartbeat yet.
 fn restart_controller(cluster: &mut Cluster) {
     let (settings, image) = (cluster.quorum.0.settings.clone(), cluster.image().clone());
     cluster.quorum = Quorum(Controller::new(settings, image, Timestamp(cluster.now), 1));
@@ -140,7 +141,7 @@ fn after_the_end_of_all_brokers_their_order_does_not_decide_who_is_in_sync() {
         cluster.quorum.alter(ResourceType::Topic, "t", &[("min.insync.replicas", 0, Some("1"))]).unwrap();
         restart_controller(&mut cluster);
         for id in order {
-            // Broker 1 comes without its second disk.
+            // Broker 1 restarts without its second disk.
             let log_dirs = if id == 1 { vec![directory(1)] } else { vec![directory(id), second(id)] };
             cluster.come_with(id, true, &log_dirs);
         }
@@ -154,7 +155,7 @@ fn broker_that_is_away_does_not_hold_up_a_leader_that_lives() {
     let mut cluster = Cluster::with_two_directories();
     restart_controller(&mut cluster);
     cluster.register_with(2, true, &[directory(2), second(2)]);
-    assert_eq!(cluster.state(0), (1, vec![1, 2, 3], vec![]), "1 may be gone, too");
+    assert_eq!(cluster.state(0), (1, vec![1, 2, 3], vec![]), "broker 1 is not yet known to be alive");
     cluster.heartbeat(cluster.mk_heartbeat(1)).1.unwrap();
     assert_eq!(cluster.state(0), (1, vec![1, 3], vec![]));
 }

@@ -1,4 +1,4 @@
-//! Changes of random partitions, as Apache Kafka's own builder made them (`tests/golden/PartitionChanges.java`).
+//! Compares changes of random partitions with the output of Apache Kafka's own builder (`tests/golden/PartitionChanges.java`).
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ fn partition(case: &Fields<'_>) -> PartitionImage {
     }
 }
 
-/// Five brokers, of which those are fenced that must not lead.
+/// Creates five brokers and fences those that the case does not list as alive.
 fn cluster(case: &Fields<'_>) -> Controller {
     let mut controller = Quorum::empty(100).0;
     let feature_level = case["elr"].parse().unwrap();
@@ -58,8 +58,8 @@ fn change(case: &Fields<'_>) -> Option<PartitionChangeRecord> {
     let controller = cluster(case);
     let view = View { image: &controller.image, settings: &controller.settings };
     let before = partition(case);
-    let rules = Rules { min_isr: case["min"].parse().unwrap(), unclean: false };
-    let mut change = Change::new(view, (TopicId(Uuid::from_u128(1)), 0.into()), &before, rules);
+    let policy = Rules { min_isr: case["min"].parse().unwrap(), unclean: false };
+    let mut change = Change::new(view, (TopicId(Uuid::from_u128(1)), 0.into()), &before, policy);
     change.election = match case["election"] {
         "P" => Election::Preferred,
         "O" => Election::Online,
@@ -77,8 +77,8 @@ fn change(case: &Fields<'_>) -> Option<PartitionChangeRecord> {
     change.build()
 }
 
-/// The record of Apache Kafka, but for two things: a replica that is gone is not eligible, and nobody is not remembered as
-/// the last leader.
+/// Returns Apache Kafka's record with two deliberate differences: a removed replica does not stay in the ELR, and -1 is not
+/// stored as the last known leader.
 fn expected(case: &Fields<'_>, record: &str) -> Option<PartitionChangeRecord> {
     let fields = fields(record);
     let list = |name: &str| fields.get(name).map(|list| numbers(list));

@@ -1,4 +1,4 @@
-//! Partitions change: AlterPartition, reassignments, elections, directories.
+//! Tests of partition changes: AlterPartition, reassignments, elections and directory assignments.
 
 use crate::controller::{ElectLeaders, ProcessGone};
 use milena_protocol::messages::alter_partition::{
@@ -15,14 +15,14 @@ use super::*;
 use crate::metadata::PartitionImage;
 
 impl Cluster {
-    /// What the leader of a partition asks for: this ISR, with everything else as it is.
+    /// Returns the leader's id and its AlterPartition request for `isr`. All other fields keep their current values.
     pub(super) fn mk_alteration(&self, index: i32, isr: &[i32]) -> (i32, RequestPartitionData) {
         let partition = self.partition(index);
         let replica = |id: &i32| BrokerState {
             broker_id: *id,
             broker_epoch: self.image().broker(NodeId(*id)).map_or(-1, |broker| broker.epoch),
         };
-        let wanted = RequestPartitionData {
+        let requested = RequestPartitionData {
             partition_index: index,
             leader_epoch: partition.leader_epoch.0,
             new_isr_with_epochs: isr.iter().map(replica).collect(),
@@ -30,14 +30,14 @@ impl Cluster {
             leader_recovery_state: 0,
             ..Default::default()
         };
-        (partition.leader.0, wanted)
+        (partition.leader.0, requested)
     }
 
     pub(super) fn alter(
         &mut self,
-        (broker_id, wanted): (i32, RequestPartitionData),
+        (broker_id, requested): (i32, RequestPartitionData),
     ) -> (Vec<MetadataRecord>, Result<PartitionImage, ErrorCode>) {
-        let topic = RequestTopicData { topic_id: self.topic_id(), partitions: vec![wanted] };
+        let topic = RequestTopicData { topic_id: self.topic_id(), partitions: vec![requested] };
         let broker_epoch = self.epoch(broker_id);
         let request = AlterPartitionRequest { broker_id, broker_epoch, topics: vec![topic] };
         match self.ask(ControllerRequest::AlterPartition(request)) {
@@ -70,7 +70,7 @@ impl Cluster {
         self.one(ControllerRequest::ElectLeaders(ElectLeaders { election_type, topics }))
     }
 
-    /// A broker says where its replica is. Yields the number of records.
+    /// Reports the directory of a broker's replica. Returns the number of resulting records.
     pub(super) fn assign(
         &mut self,
         broker_id: i32,
@@ -97,7 +97,7 @@ impl Cluster {
         match self.ask(request) {
             (records, ControllerReply::Partitions(Ok(mut topics))) => match topics.remove(0).1.remove(0).1 {
                 Ok(()) => Ok(records),
-                Err(refusal) => Err((refusal.code, refusal.message.unwrap_or_default())),
+                Err(rejection) => Err((rejection.code, rejection.message.unwrap_or_default())),
             },
             (_, other) => panic!("{other:?}"),
         }
@@ -156,43 +156,43 @@ fn alterations_are_refused_for_what_they_are() {
     cluster.alter(cluster.mk_alteration(0, &[1, 2])).1.unwrap();
     let mk = |isr: &[i32]| cluster.mk_alteration(0, isr);
     let with = |change: fn(&mut RequestPartitionData)| {
-        let (broker, mut wanted) = mk(&[1]);
-        change(&mut wanted);
-        (broker, wanted)
+        let (broker, mut requested) = mk(&[1]);
+        change(&mut requested);
+        (broker, requested)
     };
     let table = [
         ("no such partition", with(|w| w.partition_index = 9), UnknownTopicOrPartition),
-        ("a later leader", with(|w| w.leader_epoch += 1), NotController),
-        ("a later change", with(|w| w.partition_epoch += 1), NotController),
-        ("an earlier leader", with(|w| w.leader_epoch -= 1), FencedLeaderEpoch),
-        ("an earlier change", with(|w| w.partition_epoch -= 1), InvalidUpdateVersion),
+        ("newer leader epoch", with(|w| w.leader_epoch += 1), NotController),
+        ("newer partition epoch", with(|w| w.partition_epoch += 1), NotController),
+        ("older leader epoch", with(|w| w.leader_epoch -= 1), FencedLeaderEpoch),
+        ("older partition epoch", with(|w| w.partition_epoch -= 1), InvalidUpdateVersion),
         ("not the leader", (2, mk(&[1]).1), InvalidRequest),
         ("no replica", mk(&[1, 5]), InvalidRequest),
         ("twice", mk(&[1, 1]), InvalidRequest),
         ("without the leader", mk(&[2]), InvalidRequest),
-        ("nobody", mk(&[]), InvalidRequest),
+        ("empty ISR", mk(&[]), InvalidRequest),
         ("recovering again", with(|w| w.leader_recovery_state = 1), InvalidRequest),
         ("no such state", with(|w| w.leader_recovery_state = 2), InvalidRequest),
         ("fenced", mk(&[1, 3]), IneligibleReplica),
         (
             "restarted since",
             {
-                let (broker, mut wanted) = mk(&[1, 4]);
-                wanted.new_isr_with_epochs[1].broker_epoch -= 1;
-                (broker, wanted)
+                let (broker, mut requested) = mk(&[1, 4]);
+                requested.new_isr_with_epochs[1].broker_epoch -= 1;
+                (broker, requested)
             },
             IneligibleReplica,
         ),
     ];
-    for (name, wanted, code) in table {
+    for (name, requested, code) in table {
         let before = cluster.image().clone();
-        assert_eq!(cluster.alter(wanted).1, Err(code), "{name}");
+        assert_eq!(cluster.alter(requested).1, Err(code), "{name}");
         assert_eq!(*cluster.image(), before, "{name}");
     }
     let stale = AlterPartitionRequest { broker_id: 1, broker_epoch: -7, topics: vec![] };
     let reply = cluster.ask(ControllerRequest::AlterPartition(stale)).1;
-    let ControllerReply::PartitionsAltered(Err(refusal)) = reply else { panic!("{reply:?}") };
-    assert_eq!(refusal.code, ErrorCode::StaleBrokerEpoch);
+    let ControllerReply::PartitionsAltered(Err(rejection)) = reply else { panic!("{reply:?}") };
+    assert_eq!(rejection.code, ErrorCode::StaleBrokerEpoch);
     let gone =
         RequestTopicData { topic_id: Uuid::from_u128(9), partitions: vec![cluster.mk_alteration(0, &[1]).1] };
     let request = AlterPartitionRequest { broker_id: 1, broker_epoch: cluster.epoch(1), topics: vec![gone] };
@@ -216,8 +216,8 @@ fn replicas_move_and_the_leader_learns_that_it_is_replaced() {
         ..Default::default()
     };
     assert_eq!(records, [begun.into()]);
-    assert_eq!(cluster.reassign(0, Some(&[2, 3]), true), Ok(vec![]), "it goes on already");
-    let (records, answer) = cluster.alter(cluster.mk_alteration(0, &[1, 2, 3]));
+    assert_eq!(cluster.reassign(0, Some(&[2, 3]), true), Ok(vec![]), "the reassignment is already in progress");
+    let (records, response) = cluster.alter(cluster.mk_alteration(0, &[1, 2, 3]));
     let ended = PartitionChangeRecord {
         partition_id: 0,
         topic_id: cluster.topic_id(),
@@ -229,7 +229,7 @@ fn replicas_move_and_the_leader_learns_that_it_is_replaced() {
         directories: Some(vec![directory(2), directory(3)]),
         ..Default::default()
     };
-    assert_eq!((records, answer), (vec![ended.into()], Err(ErrorCode::NewLeaderElected)));
+    assert_eq!((records, response), (vec![ended.into()], Err(ErrorCode::NewLeaderElected)));
 }
 
 #[test]
@@ -238,11 +238,11 @@ fn reassignments_that_need_nobody_new_end_at_once() {
     cluster.create(&[(0, &[1, 2, 3])]);
     cluster.reassign(0, Some(&[3, 2, 1]), false).unwrap();
     assert_eq!(cluster.replicas(0), (vec![3, 2, 1], vec![], vec![]));
-    assert_eq!(cluster.partition(0).leader_epoch.0, 0, "another order changes no leader");
+    assert_eq!(cluster.partition(0).leader_epoch.0, 0, "reordering does not change the leader");
     cluster.reassign(0, Some(&[1, 2]), true).unwrap();
     assert_eq!(cluster.replicas(0), (vec![1, 2], vec![], vec![]));
     assert_eq!(cluster.state(0), (1, vec![1, 2], vec![]));
-    assert_eq!(cluster.partition(0).leader_epoch.0, 1, "a replica is gone");
+    assert_eq!(cluster.partition(0).leader_epoch.0, 1, "removing a replica bumps the leader epoch");
 }
 
 #[test]
@@ -264,9 +264,9 @@ fn reassignment_is_replaced_by_another_and_cancelled() {
     cluster.reassign(0, Some(&[4, 2]), true).unwrap();
     assert_eq!(cluster.replicas(0), (vec![4, 2, 1, 3], vec![4], vec![1, 3]));
     cluster.reassign(0, Some(&[1, 2, 4]), true).unwrap();
-    assert_eq!(cluster.replicas(0), (vec![1, 2, 4, 3], vec![4], vec![3]), "1 stays after all");
+    assert_eq!(cluster.replicas(0), (vec![1, 2, 4, 3], vec![4], vec![3]), "broker 1 is no longer removed");
     cluster.reassign(0, None, true).unwrap();
-    assert_eq!(cluster.replicas(0), (vec![1, 2, 3], vec![], vec![]), "3 was on its way out, and is kept");
+    assert_eq!(cluster.replicas(0), (vec![1, 2, 3], vec![], vec![]), "the removal of broker 3 is cancelled");
     let none = (ErrorCode::NoReassignmentInProgress, String::new());
     assert_eq!(cluster.reassign(0, None, true), Err(none));
 }
@@ -311,8 +311,8 @@ fn cancellation_that_would_lose_records_needs_permission() {
     cluster.quorum.0.replay(&lost.into());
     let message =
         "Unable to revert partition assignment for t:0 because it would require an unclean leader election.";
-    let refused = Err((ErrorCode::InvalidReplicaAssignment, message.to_owned()));
-    assert_eq!(cluster.reassign(0, None, true), refused);
+    let rejected = Err((ErrorCode::InvalidReplicaAssignment, message.to_owned()));
+    assert_eq!(cluster.reassign(0, None, true), rejected);
     cluster
         .quorum
         .alter(ResourceType::Topic, "t", &[("unclean.leader.election.enable", 0, Some("true"))])
@@ -350,12 +350,12 @@ fn leaders_are_elected_as_asked() {
     assert_eq!(code(cluster.elect(1, 0)), Err(EligibleLeadersNotAvailable));
     let reply =
         cluster.ask(ControllerRequest::ElectLeaders(ElectLeaders { election_type: 7, topics: None })).1;
-    let ControllerReply::Partitions(Err(refusal)) = reply else { panic!("{reply:?}") };
-    assert_eq!(refusal.code, InvalidRequest);
+    let ControllerReply::Partitions(Err(rejection)) = reply else { panic!("{reply:?}") };
+    assert_eq!(rejection.code, InvalidRequest);
     let (_, reply) =
         cluster.ask(ControllerRequest::ElectLeaders(ElectLeaders { election_type: 0, topics: None }));
     let ControllerReply::Partitions(Ok(topics)) = reply else { panic!("{reply:?}") };
-    assert_eq!(topics[0].1.len(), 1, "of all partitions one has not its preferred leader");
+    assert_eq!(topics[0].1.len(), 1, "one partition is not led by its preferred replica");
 }
 
 #[test]
@@ -367,8 +367,8 @@ fn recovered_leader_says_so() {
     cluster.elect(1, 0).unwrap();
     cluster.start(1);
     let still = |cluster: &Cluster, isr: &[i32]| {
-        let (leader, wanted) = cluster.mk_alteration(0, isr);
-        (leader, RequestPartitionData { leader_recovery_state: 1, ..wanted })
+        let (leader, requested) = cluster.mk_alteration(0, isr);
+        (leader, RequestPartitionData { leader_recovery_state: 1, ..requested })
     };
     assert_eq!(cluster.alter(still(&cluster, &[2, 1])).1, Err(ErrorCode::InvalidRequest));
     cluster.alter(still(&cluster, &[2])).1.unwrap();
@@ -393,7 +393,7 @@ fn preferred_leaders_lead_again_by_themselves() {
         cluster.wait_until(now);
         [1, 2].iter().for_each(|id| drop(cluster.heartbeat(cluster.mk_heartbeat(*id))));
     });
-    assert_eq!((cluster.state(0).0, cluster.state(1).0), (1, 2), "of 1, 1 is not in sync");
+    assert_eq!((cluster.state(0).0, cluster.state(1).0), (1, 2), "broker 1 is not in the ISR of partition 1");
 }
 
 #[test]
@@ -448,5 +448,5 @@ fn replicas_are_assigned_to_directories() {
     assert_eq!(assign(1, directory(1), unknown, 0).0, Err(ErrorCode::UnknownTopicId));
     assert_eq!(assign(1, directory(1), None, 9).0, Err(ErrorCode::UnknownTopicOrPartition));
     let lost = (Ok(2), vec![directory(7), directory(2)], (2, vec![2], vec![]));
-    assert_eq!(assign(1, directory(7), None, 0), lost, "nobody has this directory");
+    assert_eq!(assign(1, directory(7), None, 0), lost, "the directory is not registered");
 }

@@ -1,4 +1,4 @@
-//! Brokers and operators do random things: whatever they do, partitions stay whole, and nobody leads who must not.
+//! Property test: under random broker and admin actions, the partition state stays consistent and only valid replicas lead.
 
 use crate::controller::{ProcessGone, UnregisterBroker};
 use proptest::prelude::*;
@@ -50,7 +50,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// A process with two log directories.
+/// Returns a registration with two log directories.
 fn two_directories(id: i32, start: i64) -> BrokerRegistrationRequest {
     let log_dirs = vec![directory(id), directory(id + BROKERS)];
     BrokerRegistrationRequest { log_dirs, ..incarnation(id, start) }
@@ -101,10 +101,10 @@ impl Cluster {
                 self.ask(ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(*id) }));
             }
             Act::Alter { index, isr, is_recovering } => {
-                let (leader, mut wanted) = self.mk_alteration(*index, isr);
-                wanted.leader_recovery_state = i8::from(*is_recovering);
+                let (leader, mut requested) = self.mk_alteration(*index, isr);
+                requested.leader_recovery_state = i8::from(*is_recovering);
                 if leader >= 0 {
-                    self.alter((leader, wanted)).1.ok();
+                    self.alter((leader, requested)).1.ok();
                 }
             }
             Act::Reassign { index, replicas } => drop(self.reassign(*index, Some(replicas), true)),
@@ -130,7 +130,7 @@ impl Cluster {
             self.check_whole(after, has_elr);
             self.check_leader(after);
             let (earlier, later) = (before.partition_epoch, after.partition_epoch);
-            assert!(later > earlier || before == after, "every change grows the epoch: {before:?} {after:?}");
+            assert!(later > earlier || before == after, "every change must bump the epoch: {before:?} {after:?}");
             let led = (before.leader, before.leader_epoch) == (after.leader, after.leader_epoch);
             assert!(led || after.leader_epoch > before.leader_epoch, "{before:?} {after:?}");
         }
@@ -150,7 +150,7 @@ impl Cluster {
         assert!(!partition.isr.is_empty() || is_remembered, "{partition:?}");
     }
 
-    /// Who leads is in the ISR and alive; nobody leads only if nobody may.
+    /// Checks that the leader is in the ISR and alive, and that a partition is leaderless only if no candidate is alive.
     fn check_leader(&self, partition: &PartitionImage) {
         let is_alive = |node: &NodeId| {
             let broker = self.image().broker(*node).filter(|broker| broker.is_active());

@@ -1,4 +1,4 @@
-//! Delegation tokens: the periods are those of the configuration, a day and a week.
+//! Tests of delegation tokens with the default periods: expiry after a day, and a maximum lifetime of a week.
 
 use super::*;
 use crate::controller::{CreateToken, ExpireToken, RenewToken};
@@ -20,7 +20,7 @@ impl Quorum {
         let (records, reply) = self.ask_at(Timestamp(now), request);
         let ControllerReply::TokenChanged(result) = reply else { panic!("{reply:?}") };
         assert_eq!(records.len(), usize::from(result.is_ok()));
-        result.map_err(|refusal| refusal.code)
+        result.map_err(|rejection| rejection.code)
     }
 
     fn renew(&mut self, now: i64, id: &str, requester: &str, period_ms: i64) -> Result<i64, ErrorCode> {
@@ -81,11 +81,11 @@ fn expired_tokens_are_removed_while_others_stay() {
     let mut quorum = Quorum::new();
     let deadline = quorum.0.next_deadline();
     let (short, long) = (quorum.lend(1000, &[]), quorum.lend(-1, &[]));
-    assert!(quorum.0.next_deadline() < deadline, "tokens are looked at");
+    assert!(quorum.0.next_deadline() < deadline, "an expiry check is scheduled");
     for now in [0, 2000, DAY / 24] {
         let outcome = quorum.0.on_deadline(Timestamp(now));
         outcome.records.iter().for_each(|record| quorum.0.replay(record));
-        // An hour goes by between two searches.
+        // The expiry check runs once per hour.
         let is_there = quorum.image().token(&short.token_id).is_some();
         assert_eq!(
             (is_there, quorum.image().token(&long.token_id).is_some()),

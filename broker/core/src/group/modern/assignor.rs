@@ -1,4 +1,4 @@
-//! The assignors, which compute the target of every member. None of them looks at racks, as in Kafka 4.3.
+//! The assignors, which compute each member's target assignment. As in Kafka 4.3, they ignore racks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,21 +7,21 @@ use milena_protocol::TopicId;
 
 use super::{Partitions, TopicPartition};
 
-/// Passes over all topics that even out members with unequal subscriptions.
+/// The maximum number of balancing rounds over all topics when members have different subscriptions.
 const ROUNDS_MAX: usize = 16;
 
-/// A way to assign partitions.
+/// A server-side assignment strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// Members get equal numbers, and keep as many of their partitions as that allows.
+    /// Gives members equal numbers of partitions, and moves as few partitions as possible.
     Uniform,
-    /// Members get neighbouring partitions, and the same indexes of topics with equal sizes.
+    /// Gives each member a contiguous range. A member gets the same indexes in topics with the same partition count.
     Range,
-    /// For share groups: every member gets a partition, and every partition equally many members.
+    /// For share groups: every member gets a partition, and all partitions get the same number of members.
     Simple,
 }
 
-/// A member as an assignor sees it.
+/// A member's subscribed topics and previous target assignment.
 pub(super) struct Subscriber {
     pub(super) topics: BTreeSet<TopicId>,
     pub(super) target: Arc<Partitions>,
@@ -30,12 +30,12 @@ pub(super) struct Subscriber {
 /// The partitions of the topics that have the same subscribers.
 struct Pool {
     partitions: Vec<TopicPartition>,
-    /// What each subscriber has of them, by its place in the list of members.
+    /// The partitions assigned to each subscriber, keyed by its index in the member list.
     shares: BTreeMap<usize, Vec<TopicPartition>>,
 }
 
 impl Assignor {
-    /// The name that clients ask for.
+    /// Returns the name that clients use to select the assignor.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -44,7 +44,7 @@ impl Assignor {
         }
     }
 
-    /// The target of each member, in the order of `members`.
+    /// Returns the target assignment of each member, in the order of `members`.
     pub(super) fn assign(self, members: &[Subscriber], partitions: &Partitions) -> Vec<Partitions> {
         let mut pools = pools(members, partitions);
         match self {
@@ -60,7 +60,7 @@ impl Assignor {
     }
 }
 
-/// Pools with few subscribers come first: they leave the least choice.
+/// Groups the partitions into pools. Pools with few subscribers come first because they are the most constrained.
 fn pools(members: &[Subscriber], partitions: &Partitions) -> Vec<Pool> {
     let mut pools: BTreeMap<Vec<usize>, Vec<TopicPartition>> = BTreeMap::new();
     for topic in Vec::from_iter(partitions.iter().copied()).chunk_by(|one, other| one.0 == other.0) {
@@ -79,7 +79,7 @@ fn pools(members: &[Subscriber], partitions: &Partitions) -> Vec<Pool> {
 
 fn uniform(members: &[Subscriber], pools: &mut [Pool]) {
     let owners =
-        members.iter().enumerate().flat_map(|(place, it)| it.target.iter().map(move |held| (*held, place)));
+        members.iter().enumerate().flat_map(|(position, it)| it.target.iter().map(move |partition| (*partition, position)));
     let (owners, mut loads) = (owners.collect(), vec![0; members.len()]);
     pools.iter_mut().for_each(|pool| pool.keep(&owners, &mut loads));
     pools.iter_mut().for_each(|pool| pool.deal(&mut loads));
@@ -91,14 +91,14 @@ fn uniform(members: &[Subscriber], pools: &mut [Pool]) {
 }
 
 impl Pool {
-    /// Leaves partitions with their owners.
+    /// Keeps partitions with their current owners.
     fn keep(&mut self, owners: &BTreeMap<TopicPartition, usize>, loads: &mut [usize]) {
         self.partitions.retain(|partition| {
             let share = owners.get(partition).and_then(|owner| self.shares.get_mut(owner));
             share.map(|share| share.push(*partition)).is_none()
         });
         for (member, share) in &mut self.shares {
-            // Members give up their last partitions, which are then of many topics.
+            // Members give up partitions from the end. Sorting by index first spreads those over many topics.
             share.sort_by_key(|(topic, index)| (*index, *topic));
             loads[*member] += share.len();
         }
@@ -139,9 +139,9 @@ impl Pool {
         let members = self.shares.len();
         for topic in self.partitions.chunk_by(|one, other| one.0 == other.0) {
             let mut rest = topic.iter();
-            for (place, share) in self.shares.values_mut().enumerate() {
+            for (position, share) in self.shares.values_mut().enumerate() {
                 share.extend(
-                    rest.by_ref().take(topic.len() / members + usize::from(place < topic.len() % members)),
+                    rest.by_ref().take(topic.len() / members + usize::from(position < topic.len() % members)),
                 );
             }
         }
@@ -150,8 +150,8 @@ impl Pool {
     fn share(&mut self) {
         let (members, partitions) = (self.shares.len(), self.partitions.len());
         let seats = members.next_multiple_of(partitions);
-        for (place, share) in self.shares.values_mut().enumerate() {
-            let own = place * seats / members..(place + 1) * seats / members;
+        for (position, share) in self.shares.values_mut().enumerate() {
+            let own = position * seats / members..(position + 1) * seats / members;
             share.extend(own.map(|seat| self.partitions[seat % partitions]));
         }
     }
@@ -173,9 +173,9 @@ mod tests {
     }
 
     fn subscribers(count: usize, all: &Partitions, targets: &[Partitions]) -> Vec<Subscriber> {
-        let subscriber = |place| Subscriber {
+        let subscriber = |position| Subscriber {
             topics: all.iter().map(|(topic, _)| *topic).collect(),
-            target: Arc::new(targets.get(place).cloned().unwrap_or_default()),
+            target: Arc::new(targets.get(position).cloned().unwrap_or_default()),
         };
         (0..count).map(subscriber).collect()
     }
@@ -198,8 +198,8 @@ mod tests {
         assert!(targets[2].is_subset(&topics(&[4])));
         // No single move of a partition makes the numbers more even.
         for (member, target) in members.iter().zip(&targets) {
-            let mut of_fuller = targets.iter().filter(|other| other.len() > target.len() + 1).flatten();
-            assert!(of_fuller.all(|(topic, _)| !member.topics.contains(topic)), "{targets:?}");
+            let mut partitions_of_fuller_members = targets.iter().filter(|other| other.len() > target.len() + 1).flatten();
+            assert!(partitions_of_fuller_members.all(|(topic, _)| !member.topics.contains(topic)), "{targets:?}");
         }
     }
 

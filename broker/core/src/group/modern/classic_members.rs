@@ -1,8 +1,8 @@
-//! Members of the classic protocol in a consumer group. Each of them rebalances alone.
+//! Members that use the classic protocol in a consumer group. Each such member rebalances independently.
 //!
-//! - JoinGroup is answered at once, without a leader. The generation is the member epoch.
+//! - JoinGroup responds immediately, without a leader. The generation is the member epoch.
 //! - SyncGroup returns the member's own assignment.
-//! - Heartbeat returns REBALANCE_IN_PROGRESS when the member has partitions to give up or to get.
+//! - Heartbeat returns REBALANCE_IN_PROGRESS when the member has partitions to revoke or to receive.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -31,31 +31,31 @@ use crate::machine::Ticket;
 
 pub(in crate::group) fn join(
     groups: &mut Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     request: JoinGroup,
 ) -> Result<Joined, JoinRefused> {
-    let given = request.member.clone();
-    let refused = |error| JoinRefused { error, member: given.clone() };
-    let id = if given.is_empty() { base64(request.random).into() } else { owned(&given) };
-    let mut draft = open(groups, &request.group).map_err(refused)?;
-    admit(&mut draft, turn, &id, &request).map_err(refused)?;
-    if given.is_empty() && request.instance.is_none() && request.requires_known_member {
+    let requested_id = request.member.clone();
+    let reject = |error| JoinRefused { error, member: requested_id.clone() };
+    let id = if requested_id.is_empty() { base64(request.random).into() } else { owned(&requested_id) };
+    let mut pending = open(groups, &request.group).map_err(reject)?;
+    admit(&mut pending, context, &id, &request).map_err(reject)?;
+    if requested_id.is_empty() && request.instance.is_none() && request.requires_known_member {
         return Err(JoinRefused { error: ErrorCode::MemberIdRequired, member: id });
     }
     let member = ClassicMember::joining(id.clone(), request, Ticket::default());
-    let (subscription, held) =
-        subscription_of(turn, &member).ok_or_else(|| refused(ErrorCode::InconsistentGroupProtocol))?;
-    let has_other_topics = draft.subscribe(&id, subscription);
-    draft.update_epoch(turn);
-    draft.update_target(turn, draft.group.pace(turn));
-    let generation = draft.reconcile(turn, &id, Some(&held), has_other_topics).epoch;
-    let group = draft.group.id.clone();
-    turn.deadlines.set(Timer::Session(group.clone(), id.clone()), turn.after_ms(member.session_timeout_ms));
-    turn.deadlines.set(Timer::Rebalance(group, id.clone()), turn.after_ms(member.rebalance_timeout_ms));
+    let (subscription, owned_partitions) =
+        subscription_of(context, &member).ok_or_else(|| reject(ErrorCode::InconsistentGroupProtocol))?;
+    let has_other_topics = pending.subscribe(&id, subscription);
+    pending.update_epoch(context);
+    pending.update_target(context, pending.group.pace(context));
+    let generation = pending.reconcile(context, &id, Some(&owned_partitions), has_other_topics).epoch;
+    let group = pending.group.id.clone();
+    context.deadlines.set(Timer::Session(group.clone(), id.clone()), context.after_ms(member.session_timeout_ms));
+    context.deadlines.set(Timer::Rebalance(group, id.clone()), context.after_ms(member.rebalance_timeout_ms));
     if member.is_static() {
-        draft.downgrade(turn);
+        pending.downgrade(context);
     }
-    draft.finish(groups, turn);
+    pending.finish(groups, context);
     Ok(Joined {
         member: id,
         generation,
@@ -67,33 +67,33 @@ pub(in crate::group) fn join(
     })
 }
 
-fn admit(draft: &mut Draft, turn: &Turn<'_>, id: &ByteString, request: &JoinGroup) -> Result<(), ErrorCode> {
+fn admit(pending: &mut Draft, context: &Turn<'_>, id: &ByteString, request: &JoinGroup) -> Result<(), ErrorCode> {
     if id.len() > NAME_BYTES_MAX {
         return Err(ErrorCode::UnknownMemberId);
     }
-    draft.check_room(turn, id, request.instance.as_ref()).map_err(|refusal| refusal.code)?;
+    pending.check_room(context, id, request.instance.as_ref()).map_err(|rejection| rejection.code)?;
     let is_understood = request.protocol_type == CONSUMER
-        && request.protocols.iter().any(|protocol| draft.group.classic_members_support(&protocol.name));
-    if !is_understood || !(turn.settings.may_upgrade || turn.settings.may_downgrade) {
+        && request.protocols.iter().any(|protocol| pending.group.classic_members_support(&protocol.name));
+    if !is_understood || !(context.settings.may_upgrade || context.settings.may_downgrade) {
         return Err(ErrorCode::InconsistentGroupProtocol);
     }
     let Some(instance) = &request.instance else { return Ok(()) };
     if !request.member.is_empty() {
-        draft.group.caller(id, Some(instance)).map_err(|refusal| refusal.code)?;
-    } else if let Some(owner) = draft.group.instances.get(instance).cloned() {
-        draft.replace(&owner, id);
+        pending.group.caller(id, Some(instance)).map_err(|rejection| rejection.code)?;
+    } else if let Some(owner) = pending.group.instances.get(instance).cloned() {
+        pending.replace(&owner, id);
     }
     Ok(())
 }
 
 pub(in crate::group) fn sync(
     groups: &Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     request: SyncGroup,
 ) -> Result<Synced, ErrorCode> {
     let SyncGroup { caller, protocol_type, protocol, .. } = request;
     let group = open(groups, &caller.group)?.group;
-    let member = heard(&group, turn, &caller)?;
+    let member = heard(&group, context, &caller)?;
     let own = member.classic().and_then(|classic| classic.supported_protocols.first());
     let own = own.filter(|own| {
         protocol.as_ref().is_none_or(|name| *name == own.name)
@@ -101,34 +101,34 @@ pub(in crate::group) fn sync(
     });
     let own = own.ok_or(ErrorCode::InconsistentGroupProtocol)?;
     if member.current.epoch < group.target_epoch && member.current.state != MemberState::Unrevoked {
-        return Err(must_join(&group, turn, &caller.member, &member));
+        return Err(must_join(&group, context, &caller.member, &member));
     }
-    turn.deadlines.cancel(&Timer::Rebalance(caller.group, caller.member));
-    let assignment = assignment_bytes(turn, member.current.assigned.keys().copied(), &own.metadata);
+    context.deadlines.cancel(&Timer::Rebalance(caller.group, caller.member));
+    let assignment = assignment_bytes(context, member.current.assigned.keys().copied(), &own.metadata);
     Ok(Synced { protocol_type, protocol, assignment })
 }
 
 pub(in crate::group) fn heartbeat(
     groups: &mut Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     caller: &Caller,
 ) -> Result<(), ErrorCode> {
-    let mut draft = open(groups, &caller.group)?;
-    let member = heard(&draft.group, turn, caller)?;
+    let mut pending = open(groups, &caller.group)?;
+    let member = heard(&pending.group, context, caller)?;
     // The group may have no other member whose heartbeat would do this.
-    draft.update_epoch(turn);
-    draft.update_target(turn, draft.group.pace(turn));
-    let (group, current) = (&draft.group, &member.current);
-    let is_within_reach =
+    pending.update_epoch(context);
+    pending.update_target(context, pending.group.pace(context));
+    let (group, current) = (&pending.group, &member.current);
+    let is_available =
         |it: &TopicPartition| current.assigned.contains_key(it) || !group.holders.contains_key(it);
     let has_work = match current.state {
         _ if current.epoch < group.target_epoch => true,
         MemberState::Stable => false,
         MemberState::Unrevoked => true,
-        MemberState::Unreleased => group.target(&caller.member).iter().all(is_within_reach),
+        MemberState::Unreleased => group.target(&caller.member).iter().all(is_available),
     };
-    let result = if has_work { Err(must_join(group, turn, &caller.member, &member)) } else { Ok(()) };
-    draft.finish(groups, turn);
+    let result = if has_work { Err(must_join(group, context, &caller.member, &member)) } else { Ok(()) };
+    pending.finish(groups, context);
     result
 }
 
@@ -136,20 +136,20 @@ fn open(groups: &Groups, id: &ByteString) -> Result<Draft, ErrorCode> {
     Draft::open(groups, id, ModernType::Consumer).map_err(|_| ErrorCode::UnknownMemberId)
 }
 
-/// Checks the caller and renews its session.
-fn heard(group: &ModernGroup, turn: &mut Turn<'_>, caller: &Caller) -> Result<Member, ErrorCode> {
-    let member = group.caller(&caller.member, caller.instance.as_ref()).map_err(|refusal| refusal.code)?;
+/// Validates the calling member and renews its session.
+fn heard(group: &ModernGroup, context: &mut Turn<'_>, caller: &Caller) -> Result<Member, ErrorCode> {
+    let member = group.caller(&caller.member, caller.instance.as_ref()).map_err(|rejection| rejection.code)?;
     let session_ms = member.classic().ok_or(ErrorCode::UnknownMemberId)?.session_timeout_ms;
     if caller.generation != member.current.epoch {
         return Err(ErrorCode::IllegalGeneration);
     }
-    turn.deadlines.set(Timer::Session(group.id.clone(), owned(&caller.member)), turn.after_ms(session_ms));
+    context.deadlines.set(Timer::Session(group.id.clone(), owned(&caller.member)), context.after_ms(session_ms));
     Ok(member.clone())
 }
 
-fn must_join(group: &ModernGroup, turn: &mut Turn<'_>, id: &ByteString, member: &Member) -> ErrorCode {
-    let joined_by = turn.after_ms(member.subscription.rebalance_timeout_ms);
-    turn.deadlines.start(Timer::Rebalance(group.id.clone(), owned(id)), joined_by);
+fn must_join(group: &ModernGroup, context: &mut Turn<'_>, id: &ByteString, member: &Member) -> ErrorCode {
+    let joined_by = context.after_ms(member.subscription.rebalance_timeout_ms);
+    context.deadlines.start(Timer::Rebalance(group.id.clone(), owned(id)), joined_by);
     ErrorCode::RebalanceInProgress
 }
 
@@ -160,18 +160,18 @@ impl ModernGroup {
     }
 }
 
-/// What a classic member asks for, and the partitions that it says it owns. `None` if its metadata is malformed.
-pub(super) fn subscription_of(turn: &Turn<'_>, member: &ClassicMember) -> Option<(Subscription, Partitions)> {
-    let told: ConsumerProtocolSubscription = embedded(&member.protocols.first()?.metadata)?;
-    let held = by_names(turn, told.owned_partitions.iter().map(|it| (&it.topic, &it.partitions)));
+/// Returns a classic member's subscription and the partitions that it reports as owned, or `None` if its metadata is malformed.
+pub(super) fn subscription_of(context: &Turn<'_>, member: &ClassicMember) -> Option<(Subscription, Partitions)> {
+    let decoded: ConsumerProtocolSubscription = embedded(&member.protocols.first()?.metadata)?;
+    let owned_partitions = by_names(context, decoded.owned_partitions.iter().map(|it| (&it.topic, &it.partitions)));
     let protocols =
         member.protocols.iter().cloned().map(|it| ClassicProtocol { name: it.name, metadata: it.metadata });
     let subscription = Subscription {
         instance_id: member.instance.clone(),
-        rack_id: told.rack_id.filter(|rack| !rack.is_empty()),
+        rack_id: decoded.rack_id.filter(|rack| !rack.is_empty()),
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
-        subscribed_topic_names: told.topics,
+        subscribed_topic_names: decoded.topics,
         subscribed_topic_regex: Some(ByteString::new()),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         server_assignor: None,
@@ -180,10 +180,11 @@ pub(super) fn subscription_of(turn: &Turn<'_>, member: &ClassicMember) -> Option
             supported_protocols: protocols.collect(),
         }),
     };
-    Some((subscription, held))
+    Some((subscription, owned_partitions))
 }
 
-/// The version that a message of the consumer protocol is read in. Later versions only add fields.
+/// Returns the version with which to decode a consumer protocol message. Later versions only add fields, so they are read as the
+/// latest known version.
 fn version<M: Message>(bytes: &[u8]) -> Option<i16> {
     Some(i16::from_be_bytes(*bytes.first_chunk()?).min(*M::VERSIONS.end())).filter(|version| *version >= 0)
 }
@@ -194,23 +195,23 @@ pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
 }
 
 pub(super) fn by_names<'a>(
-    turn: &Turn<'_>,
+    context: &Turn<'_>,
     topics: impl Iterator<Item = (&'a ByteString, &'a Vec<i32>)>,
 ) -> Partitions {
     topics
-        .filter_map(|(name, indexes)| Some(of_topic(turn.topics.image.topic(name)?.id.0, indexes)))
+        .filter_map(|(name, indexes)| Some(of_topic(context.topics.image.topic(name)?.id.0, indexes)))
         .flatten()
         .collect()
 }
 
-/// An assignment in the version of the member's `metadata`.
+/// Encodes an assignment with the same version as the member's `metadata`.
 pub(super) fn assignment_bytes(
-    turn: &Turn<'_>,
+    context: &Turn<'_>,
     partitions: impl Iterator<Item = TopicPartition>,
     metadata: &[u8],
 ) -> Bytes {
     let topics = by_topic(partitions).filter_map(|(id, partitions)| {
-        let topic = turn.topics.image.topic_by_id(TopicId(id))?.name.clone();
+        let topic = context.topics.image.topic_by_id(TopicId(id))?.name.clone();
         Some(consumer_protocol_assignment::TopicPartition { topic, partitions })
     });
     let assignment = ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };

@@ -1,4 +1,4 @@
-//! Which callers may commit and fetch the offsets of a consumer group. A share group has none.
+//! Validates offset commits and fetches for consumer groups. Share groups have no committed offsets.
 
 use std::cmp::Ordering;
 
@@ -8,16 +8,17 @@ use super::{Member, ModernGroup, ModernType};
 use crate::group::request::{Caller, CommitOffsets};
 
 impl ModernGroup {
-    /// An older member epoch passes for partitions that the member has had since that epoch (KIP-1251).
+    /// Validates an offset commit. An older member epoch is accepted for partitions that the member has held since that epoch
+    /// (KIP-1251).
     pub(in crate::group) fn check_commit(
         &self,
         request: &CommitOffsets,
-        is_anybody: bool,
+        is_anonymous: bool,
     ) -> Result<(), ErrorCode> {
         let (epoch, is_transactional) = (request.caller.generation, request.transaction.is_some());
         match self.kind {
             ModernType::Share => return Err(ErrorCode::GroupIdNotFound),
-            ModernType::Consumer if is_anybody || epoch < 0 && self.is_empty() => return Ok(()),
+            ModernType::Consumer if is_anonymous || epoch < 0 && self.is_empty() => return Ok(()),
             ModernType::Consumer => {}
         }
         let member = self.members.get(&request.caller.member).ok_or(ErrorCode::UnknownMemberId)?;

@@ -1,4 +1,4 @@
-//! A consumer group or a share group as administrators see it.
+//! Describes a consumer group or share group for the admin API.
 
 use milena_protocol::TopicId;
 use milena_protocol::messages::consumer_group_describe::{
@@ -13,7 +13,7 @@ use crate::group::table::Groups;
 
 pub(in crate::group) fn describe(
     groups: &Groups,
-    turn: &Turn<'_>,
+    context: &Turn<'_>,
     DescribeModern(kind, id): DescribeModern,
 ) -> Result<DescribedGroup, Refusal> {
     let group = Draft::open(groups, &id, kind)?.group;
@@ -26,8 +26,8 @@ pub(in crate::group) fn describe(
         client_host: member.subscription.client_host.clone(),
         subscribed_topic_names: member.subscription.subscribed_topic_names.clone(),
         subscribed_topic_regex: member.subscription.subscribed_topic_regex.clone(),
-        assignment: named(turn, member.current.held()),
-        target_assignment: named(turn, group.target(id).iter().copied()),
+        assignment: named(context, member.current.held()),
+        target_assignment: named(context, group.target(id).iter().copied()),
         member_type: i8::from(member.classic().is_none()),
     });
     Ok(DescribedGroup {
@@ -35,16 +35,16 @@ pub(in crate::group) fn describe(
         group_state: group.state().into(),
         group_epoch: group.epoch,
         assignment_epoch: group.target_epoch,
-        assignor_name: group.assignor(turn.settings).name().into(),
+        assignor_name: group.assignor(context.settings).name().into(),
         members: members.collect(),
         ..DescribedGroup::default()
     })
 }
 
-/// Without the topics that are gone.
-fn named(turn: &Turn<'_>, partitions: impl Iterator<Item = TopicPartition>) -> Assignment {
+/// Converts partitions to an assignment with topic names. Deleted topics are omitted.
+fn named(context: &Turn<'_>, partitions: impl Iterator<Item = TopicPartition>) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
-        let topic_name = turn.topics.image.topic_by_id(TopicId(topic_id))?.name.clone();
+        let topic_name = context.topics.image.topic_by_id(TopicId(topic_id))?.name.clone();
         Some(TopicPartitions { topic_id, topic_name, partitions })
     });
     Assignment { topic_partitions: topics.collect() }

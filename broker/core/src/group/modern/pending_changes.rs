@@ -1,4 +1,4 @@
-//! A group as it will be once the records of a step are replayed, and the changes that most steps are made of.
+//! A copy of a group with the records of the current step already applied, and the operations that steps have in common.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use crate::group::settings::{MEMBERS_MAX, Pace};
 use crate::group::table::Groups;
 use crate::group::{GroupSettings, Turn};
 
-/// See the file. A draft that is dropped changes nothing.
+/// A group with pending changes and their records. Dropping it without calling `finish` changes nothing.
 pub(super) struct Draft {
     pub(super) group: ModernGroup,
     pub(super) notes: Notes,
     pub(super) records: Vec<GroupRecord>,
-    /// The group needs a new epoch, whatever its topics are.
+    /// True if the group needs a new epoch even if its topics have not changed.
     pub(super) is_changed: bool,
 }
 
@@ -28,12 +28,12 @@ impl Draft {
         Self { group, notes: Notes::default(), records: Vec::new(), is_changed: false }
     }
 
-    /// Of a group that exists with this type.
+    /// Opens an existing group of type `kind`.
     pub(super) fn open(groups: &Groups, id: &ByteString, kind: ModernType) -> Result<Self, Refusal> {
         let message = match groups.modern(id).filter(|group| group.kind == kind) {
             Some(group) => {
-                let notes = groups.notes.get(id).copied().unwrap_or_default();
-                return Ok(Self { notes, ..Self::new(group.clone()) });
+                let transient = groups.notes.get(id).copied().unwrap_or_default();
+                return Ok(Self { notes: transient, ..Self::new(group.clone()) });
             }
             None if groups.contains(id) => format!("Group {id} is not a {} group.", kind.name()),
             None => format!("Group {id} not found."),
@@ -41,10 +41,10 @@ impl Draft {
         Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
     }
 
-    /// Hands the records to the log.
-    pub(super) fn finish(self, groups: &mut Groups, turn: &mut Turn<'_>) {
+    /// Adds the records to the step's outcome and stores the in-memory state.
+    pub(super) fn finish(self, groups: &mut Groups, context: &mut Turn<'_>) {
         groups.notes.insert(self.group.id, self.notes);
-        turn.out.records.extend(self.records);
+        context.out.records.extend(self.records);
     }
 
     pub(super) fn write(&mut self, change: Change) {
@@ -54,14 +54,14 @@ impl Draft {
 
     pub(super) fn check_room(
         &self,
-        turn: &Turn<'_>,
+        context: &Turn<'_>,
         id: &ByteString,
         instance: Option<&ByteString>,
     ) -> Result<(), Refusal> {
         let group = &self.group;
         let max = match group.kind {
-            ModernType::Consumer => turn.settings.group_consumer_max_size.min(MEMBERS_MAX),
-            ModernType::Share => turn.settings.group_share_max_size,
+            ModernType::Consumer => context.settings.group_consumer_max_size.min(MEMBERS_MAX),
+            ModernType::Share => context.settings.group_share_max_size,
         };
         let is_known =
             || group.members.contains_key(id) || instance.is_some_and(|it| group.instances.contains_key(it));
@@ -73,7 +73,7 @@ impl Draft {
         Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
-    /// Stores what a member asks for. True when its topics or its regular expression have changed.
+    /// Stores a member's subscription. Returns true if its topics or its regular expression changed.
     pub(super) fn subscribe(&mut self, id: &ByteString, mut subscription: Subscription) -> bool {
         subscription.subscribed_topic_names.sort();
         subscription.subscribed_topic_names.dedup();
@@ -86,7 +86,7 @@ impl Draft {
         let has_other_names =
             before.subscription.subscribed_topic_names != after.subscription.subscribed_topic_names;
         let has_other_pattern = before.pattern() != after.pattern();
-        // A new expression changes the group when it is resolved.
+        // A new expression bumps the group epoch only after it is resolved.
         let is_resolved = after.pattern().is_none_or(|pattern| self.group.patterns.contains_key(pattern));
         self.is_changed |=
             has_other_names || has_other_pattern && (is_resolved || before.pattern().is_some());
@@ -99,7 +99,7 @@ impl Draft {
         self.write(Change::Subscription(id.clone(), None));
     }
 
-    /// A static member comes back under another id, and inherits target and assignment.
+    /// Replaces a static member with a new member id, which inherits the target and the current assignment.
     pub(super) fn replace(&mut self, old: &ByteString, new: &ByteString) {
         let (Some(member), target) = (self.group.members.get(old).cloned(), self.group.target(old)) else {
             return;
@@ -112,14 +112,14 @@ impl Draft {
         self.write(Change::Current(new.clone(), Some(Arc::new(current))));
     }
 
-    /// Whether neither the group nor the topics have changed since a step found nothing to do.
-    pub(super) fn is_checked(&self, turn: &Turn<'_>) -> bool {
-        !self.is_changed && self.notes.checked == Some((turn.topics.version, self.group.epoch))
+    /// Returns true if neither the group nor the topics have changed since a step last found nothing to update.
+    pub(super) fn is_checked(&self, context: &Turn<'_>) -> bool {
+        !self.is_changed && self.notes.checked == Some((context.topics.version, self.group.epoch))
     }
 
-    /// Begins a new group epoch if members, subscriptions or topics have changed.
-    pub(super) fn update_epoch(&mut self, turn: &mut Turn<'_>) {
-        if self.is_checked(turn) {
+    /// Bumps the group epoch if members, subscriptions or topics have changed.
+    pub(super) fn update_epoch(&mut self, context: &mut Turn<'_>) {
+        if self.is_checked(context) {
             return;
         }
         for pattern in self.group.patterns.clone().keys() {
@@ -130,19 +130,19 @@ impl Draft {
         if self.group.has_old_metadata {
             self.write(Change::OldMetadata(None));
         }
-        let hash = turn.topics.hash(&self.group.topics());
+        let hash = context.topics.hash(&self.group.topics());
         if std::mem::take(&mut self.is_changed) || hash != self.group.metadata_hash {
             self.write(Change::Epoch(Some((self.group.epoch.saturating_add(1), hash))));
-        } else if self.records.is_empty() && self.group.uninitialized(turn).is_empty() {
-            self.notes.checked = Some((turn.topics.version, self.group.epoch));
+        } else if self.records.is_empty() && self.group.uninitialized(context).is_empty() {
+            self.notes.checked = Some((context.topics.version, self.group.epoch));
         }
     }
 
-    /// Computes the target of a new group epoch, at most once in an assignment interval.
-    pub(super) fn update_target(&mut self, turn: &Turn<'_>, pace: Pace) {
+    /// Computes the target assignment for a new group epoch, at most once per assignment interval.
+    pub(super) fn update_target(&mut self, context: &Turn<'_>, timeouts: Pace) {
         let group = self.group.clone();
         let is_recent =
-            (0..i64::from(pace.assignment_interval_ms)).contains(&turn.now.ms_since(group.assigned_at));
+            (0..i64::from(timeouts.assignment_interval_ms)).contains(&context.now.ms_since(group.assigned_at));
         if group.epoch <= group.target_epoch || is_recent {
             return;
         }
@@ -150,23 +150,23 @@ impl Draft {
         let mut members = Vec::from_iter(&group.members);
         members.sort_by_key(|(_, it)| (it.subscription.instance_id.is_none(), &it.subscription.instance_id));
         let subscribers = members.iter().map(|(id, member)| Subscriber {
-            topics: turn.topics.ids(group.topics_of(member)),
+            topics: context.topics.ids(group.topics_of(member)),
             target: group.target(id),
         });
-        let partitions = &group.partitions(turn) - &group.uninitialized(turn);
-        let targets = group.assignor(turn.settings).assign(&Vec::from_iter(subscribers), &partitions);
+        let partitions = &group.partitions(context) - &group.uninitialized(context);
+        let targets = group.assignor(context.settings).assign(&Vec::from_iter(subscribers), &partitions);
         for ((id, _), target) in members.into_iter().zip(targets) {
             if group.targets.get(id).is_none_or(|before| **before != target) {
                 self.write(Change::Target(id.clone(), Some(Arc::new(target))));
             }
         }
-        self.write(Change::TargetEpoch(Some((group.epoch, turn.now))));
+        self.write(Change::TargetEpoch(Some((group.epoch, context.now))));
     }
 
-    /// Takes a member one step towards its target, and returns what it has then.
+    /// Moves a member one step towards its target assignment and returns its new current assignment.
     pub(super) fn reconcile(
         &mut self,
-        turn: &Turn<'_>,
+        context: &Turn<'_>,
         id: &ByteString,
         owned: Option<&Partitions>,
         has_other_topics: bool,
@@ -175,7 +175,7 @@ impl Draft {
         if !has_other_topics && member.current.has_reached(self.group.target_epoch) {
             return member.current.clone();
         }
-        let topics = turn.topics.ids(self.group.topics_of(member));
+        let topics = context.topics.ids(self.group.topics_of(member));
         let next = Arc::new(self.group.next_assignment((id, &member.current), &topics, owned));
         if next != member.current {
             self.write(Change::Current(id.clone(), Some(next.clone())));
@@ -185,24 +185,24 @@ impl Draft {
 }
 
 impl ModernGroup {
-    /// The assignor that most members ask for; the broker's first where none does.
+    /// Returns the assignor that most members request, or the first configured assignor if no member requests one.
     pub(super) fn assignor(&self, settings: &GroupSettings) -> Assignor {
         if self.kind == ModernType::Share {
             return Assignor::Simple;
         }
-        let wishes =
+        let requested_names =
             || self.members.values().filter_map(|member| member.subscription.server_assignor.as_deref());
-        let votes = |assignor: &Assignor| wishes().filter(|wish| *wish == assignor.name()).count();
+        let votes = |assignor: &Assignor| requested_names().filter(|requested| *requested == assignor.name()).count();
         settings.group_consumer_assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
-    /// The partitions of all subscribed topics.
-    pub(super) fn partitions(&self, turn: &Turn<'_>) -> Partitions {
-        let topics = self.topics().into_iter().filter_map(|name| turn.topics.image.topic(name));
+    /// Returns the partitions of all subscribed topics.
+    pub(super) fn partitions(&self, context: &Turn<'_>) -> Partitions {
+        let topics = self.topics().into_iter().filter_map(|name| context.topics.image.topic(name));
         topics.flat_map(|topic| topic.partitions().map(|(index, _)| (topic.id, index))).collect()
     }
 
-    pub(super) fn pace(&self, turn: &Turn<'_>) -> Pace {
-        turn.settings.pace(&turn.topics.image, &self.id, self.kind)
+    pub(super) fn pace(&self, context: &Turn<'_>) -> Pace {
+        context.settings.pace(&context.topics.image, &self.id, self.kind)
     }
 }

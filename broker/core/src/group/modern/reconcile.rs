@@ -1,13 +1,13 @@
-//! The way of one member to its target: revoke, advance, assign.
+//! Reconciles one member with its target assignment: revoke partitions, advance the epoch, assign new partitions.
 //!
 //! | state | entered when | left when |
 //! |---|---|---|
-//! | Unrevoked | the member has partitions outside its target; it keeps its epoch | a heartbeat lists what it owns, without them |
-//! | Unreleased | it has the epoch of the target, and other members hold a part of the target | they have given that up |
-//! | Stable | it has its whole target | the target or its subscription changes |
+//! | Unrevoked | the member has partitions outside its target; it keeps its epoch | a heartbeat no longer lists them as owned |
+//! | Unreleased | the member has the target epoch, but other members hold part of its target | they release those partitions |
+//! | Stable | the member has its whole target | its target or subscription changes |
 //!
-//! A partition is free when no other member has it assigned or is still revoking it (KAFKA-16147, KAFKA-19449). Members of a share
-//! group get their target at once. Source: `CurrentAssignmentBuilder` of Apache Kafka 4.3.
+//! A partition is free if no other member has it assigned or is still revoking it (KAFKA-16147, KAFKA-19449). Members of a share
+//! group get their target immediately. Source: `CurrentAssignmentBuilder` of Apache Kafka 4.3.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use super::{ModernGroup, ModernType, Partitions, TopicPartition};
 /// Partitions, each with the member epoch at which it was assigned (KIP-1251).
 pub(super) type Held = BTreeMap<TopicPartition, i32>;
 
-/// See the file. The numbers are those of the record.
+/// The reconciliation state of a member. The values are the codes stored in the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberState {
     Stable = 0,
@@ -56,7 +56,7 @@ impl Current {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// The partitions that the member may be reading.
+    /// Returns the partitions that the member may still be reading: those assigned and those being revoked.
     pub(super) fn held(&self) -> impl Iterator<Item = TopicPartition> {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
@@ -67,7 +67,8 @@ impl Current {
 }
 
 impl ModernGroup {
-    /// The next assignment of a member that subscribes to `topics`. `owned` is what it says that it has; `None` proves nothing.
+    /// Computes the next assignment of a member that subscribes to `topics`. `owned` has the partitions that the member reports
+    /// as owned. If it is `None`, the member is assumed to still own all of them.
     pub(super) fn next_assignment(
         &self,
         (id, current): (&ByteString, &Current),

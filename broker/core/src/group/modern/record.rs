@@ -1,6 +1,6 @@
 //! The records of consumer groups and share groups in `__consumer_offsets`, in Kafka's format. Every value has version 0.
 //!
-//! | change | kind of key: consumer group | share group |
+//! | change | key type: consumer group | share group |
 //! |---|---|---|
 //! | `Epoch` | 3 | 11 |
 //! | `OldMetadata` | 4 | |
@@ -11,8 +11,8 @@
 //! | `Shared` | | 15 |
 //! | `Pattern` | 16 | |
 //!
-//! A key has the group, and then the member or the expression where there is one. The values of kinds 6 and 12 have one layout,
-//! and so have those of 7 and 13.
+//! A key contains the group id, followed by the member id or the regular expression where applicable. Types 6 and 12 have the
+//! same value layout, as do types 7 and 13.
 
 use std::sync::Arc;
 
@@ -43,14 +43,14 @@ pub struct ModernRecord {
     pub(super) change: Change,
 }
 
-/// What a record says. `None` is a tombstone.
+/// The content of a record. `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Change {
     /// The group epoch and the metadata hash.
     Epoch(Option<(i32, i64)>),
     OldMetadata(Option<Bytes>),
     Subscription(ByteString, Option<Arc<Subscription>>),
-    /// The epoch of the target, and when it was computed.
+    /// The epoch of the target assignment, and the time at which it was computed.
     TargetEpoch(Option<(i32, Timestamp)>),
     Target(ByteString, Option<Arc<Partitions>>),
     Current(ByteString, Option<Arc<Current>>),
@@ -69,7 +69,7 @@ impl ModernRecord {
     }
 
     pub(in crate::group) fn key(&self) -> Bytes {
-        let (of_consumer, of_share, second): (i16, i16, _) = match &self.change {
+        let (consumer_key_type, share_key_type, second): (i16, i16, _) = match &self.change {
             Change::Epoch(_) => (3, 11, None),
             Change::OldMetadata(_) => (4, 4, None),
             Change::Subscription(member, _) => (5, 10, Some(member)),
@@ -79,7 +79,7 @@ impl ModernRecord {
             Change::Shared(_) => (15, 15, None),
             Change::Pattern(pattern, _) => (16, 16, Some(pattern)),
         };
-        let kind = if self.kind == ModernType::Share { of_share } else { of_consumer };
+        let kind = if self.kind == ModernType::Share { share_key_type } else { consumer_key_type };
         let group_id = self.group.clone();
         let key = match second.cloned() {
             Some(member_id) => MemberKey { group_id, member_id }.to_key_bytes(),
@@ -117,7 +117,7 @@ impl ModernRecord {
         })
     }
 
-    /// Reads the rest of a key of `kind`, and its value. `None` for the kinds of other groups.
+    /// Decodes the rest of a key of type `kind`, and its value. Returns `None` for the key types of other group types.
     pub(in crate::group) fn decode(
         kind: i16,
         key: &mut Decoder,
@@ -156,12 +156,12 @@ fn bytes(value: &impl Message) -> Bytes {
     value.to_versioned_bytes(0)
 }
 
-/// From a copy: the group outlives the bytes that the log was read with.
+/// Decodes a copy of the value, so that the group does not keep the log's read buffer in memory.
 fn read<M: Message>(value: Option<&[u8]>) -> Result<Option<M>, DecodeError> {
     value.map(Bytes::copy_from_slice).map(M::from_versioned_bytes).transpose()
 }
 
-/// The same subscription without a part of the request's bytes.
+/// Returns a copy of the subscription that does not keep the request's buffer in memory.
 pub(super) fn detached(subscription: Subscription) -> Subscription {
     read(Some(&bytes(&subscription))).ok().flatten().unwrap_or(subscription)
 }
@@ -198,7 +198,7 @@ fn consumer_current(current: &Current) -> ConsumerCurrent {
     }
 }
 
-/// Kafka before 4.3 wrote no epochs of partitions: they count as assigned in the member epoch.
+/// Decodes a current assignment. Kafka before 4.3 wrote no per-partition epochs, so they default to the member epoch.
 fn of_consumer_current(value: &ConsumerCurrent) -> Current {
     let held = |topics: &[consumer::TopicPartitions]| {
         let partitions = topics.iter().flat_map(|topic| {

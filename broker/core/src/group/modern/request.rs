@@ -1,4 +1,4 @@
-//! What the coordinator is asked about consumer groups and share groups, and what it answers.
+//! The coordinator's requests and replies for consumer groups and share groups.
 
 use bytestring::ByteString;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
@@ -6,29 +6,29 @@ use milena_protocol::{Offset, TopicId};
 
 use super::{ModernType, Partitions, TopicPartition};
 
-/// A member joins, stays or leaves.
+/// A heartbeat with which a member joins, stays or leaves.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberHeartbeat {
-    /// The type of its group.
+    /// The type of the member's group.
     pub kind: ModernType,
-    /// A field without a value means "as before". The heartbeat of a share group has a part of these fields.
+    /// A null field means unchanged. A share group heartbeat uses only some of these fields.
     pub request: ConsumerGroupHeartbeatRequest,
-    /// As the connection says.
+    /// The client id from the request header.
     pub client_id: ByteString,
-    /// As the connection says.
+    /// The client's address.
     pub client_host: ByteString,
 }
 
-/// The answer to a heartbeat, and the work that its caller does for the group.
+/// The response to a heartbeat, and any work that the request handler must do for the group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
     /// The member epoch.
     pub epoch: i32,
-    /// When the next heartbeat is due.
+    /// The time until the next heartbeat is due.
     pub interval_ms: i32,
-    /// `None` means "as before".
+    /// The member's assignment. `None` means unchanged.
     pub assignment: Option<Partitions>,
-    /// A regular expression to resolve with the caller's permissions; [`ResolvedPattern`] brings the result.
+    /// A regular expression to resolve with the client's permissions. The result is reported as a [`ResolvedPattern`].
     pub unresolved: Option<ByteString>,
     /// Share partitions to initialize.
     pub initialization: Option<Initialization>,
@@ -41,44 +41,44 @@ pub struct ResolvedPattern {
     pub group: ByteString,
     /// The expression.
     pub pattern: ByteString,
-    /// In the order of their names.
+    /// The matching topics, sorted by name.
     pub topics: Vec<ByteString>,
-    /// Where the metadata ended that was searched.
+    /// The end offset of the metadata image that was searched.
     pub version: Offset,
 }
 
-/// Look at a group of this type.
+/// Describes the group with this type and id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribeModern(pub ModernType, pub ByteString);
 
-/// Share partitions that get a new state from their share coordinators. [`SharedStep::Initialized`] brings the result.
+/// Share partitions whose state the share coordinators must initialize. Success is reported as [`SharedStep::Initialized`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Initialization {
-    /// Greater with every attempt, so that a late request of an earlier attempt is fenced.
+    /// Increases with every attempt, so that a delayed request from an earlier attempt is fenced.
     pub state_epoch: i32,
-    /// The start offset of each partition; -1 leaves it to `share.auto.offset.reset`.
+    /// The start offset of each partition. -1 means that `share.auto.offset.reset` decides.
     pub starts: Vec<(TopicPartition, Offset)>,
 }
 
-/// Begin to set the start offsets of a share group without members.
+/// Starts changing the start offsets of an empty share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterStarts(pub ByteString, pub Vec<(TopicPartition, Offset)>);
 
-/// A step with the partitions that a share group has a state for. The answer lists the partitions concerned.
+/// An operation on the partitions for which a share group has state. The response lists the affected partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedPartitions(pub ByteString, pub SharedStep);
 
-/// See [`SharedPartitions`].
+/// The operation of a [`SharedPartitions`] request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SharedStep {
-    /// Name those that are initialized.
+    /// Lists the initialized partitions.
     List,
-    /// Every share coordinator has stored its part.
+    /// Reports that all share coordinators have stored the initial state.
     Initialized(Initialization),
-    /// The attempt with this state epoch has failed.
+    /// Reports that the attempt with this state epoch failed.
     NotInitialized(i32),
-    /// Begin to delete the state of these topics, or of all.
+    /// Starts deleting the state of these topics, or of all topics if `None`.
     Delete(Option<Vec<TopicId>>),
-    /// The state of these topics is gone.
+    /// Reports that the state of these topics was deleted.
     Deleted(Vec<TopicId>),
 }

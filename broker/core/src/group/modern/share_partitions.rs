@@ -1,12 +1,13 @@
-//! The partitions that a share group has a state for. Share coordinators keep the states; callers carry the requests there.
+//! Tracks the partitions for which a share group has state. Share coordinators store that state, and request handlers send the
+//! requests to them.
 //!
 //! | a partition is | from | until |
 //! |---|---|---|
-//! | initializing | a member subscribes to its topic, or an administrator sets its start | the last attempt has succeeded |
-//! | initialized | then; only these are assigned | its state or its topic is deleted |
-//! | deleting | an administrator deletes its offsets or the group | the share coordinators have done so |
+//! | initializing | a member subscribes to its topic, or an administrator sets its start offset | the latest attempt succeeds |
+//! | initialized | that attempt succeeds; only these partitions are assigned | its state or its topic is deleted |
+//! | deleting | an administrator deletes its offsets or the group | the share coordinators have deleted the state |
 //!
-//! A new partition of a known topic starts at offset 0: with `latest` its first records would be skipped (KAFKA-20742).
+//! A new partition of a known topic starts at offset 0, because `latest` would skip its first records (KAFKA-20742).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,16 +27,16 @@ use crate::group::Turn;
 use crate::group::settings::NAME_BYTES_MAX;
 use crate::group::table::Groups;
 
-/// The pause after an attempt that has failed.
+/// The backoff after a failed initialization attempt.
 const ATTEMPT_PAUSE_MS: i64 = 1_000;
 
-/// See the file.
+/// The partitions of a share group, by the state of their initialization.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SharedTopics {
     initializing: Partitions,
     initialized: Partitions,
     deleting: BTreeSet<TopicId>,
-    /// Of all these topics.
+    /// The names of all topics in the sets above.
     names: BTreeMap<TopicId, ByteString>,
 }
 
@@ -81,15 +82,15 @@ impl SharedTopics {
 }
 
 impl ModernGroup {
-    /// The subscribed partitions that cannot be assigned yet.
-    pub(super) fn uninitialized(&self, turn: &Turn<'_>) -> Partitions {
+    /// Returns the subscribed partitions that cannot be assigned yet because they are not initialized.
+    pub(super) fn uninitialized(&self, context: &Turn<'_>) -> Partitions {
         match self.kind {
             ModernType::Consumer => Partitions::new(),
-            ModernType::Share => &self.partitions(turn) - &self.shared.initialized,
+            ModernType::Share => &self.partitions(context) - &self.shared.initialized,
         }
     }
 
-    /// Whether share coordinators may have a state of the group.
+    /// Returns true if share coordinators may have state for the group.
     pub(in crate::group) fn has_share_state(&self) -> bool {
         !self.shared.names.is_empty()
     }
@@ -113,41 +114,42 @@ impl Draft {
         }
     }
 
-    /// Begins an attempt for the subscribed partitions without a state, unless an attempt runs.
-    pub(super) fn initialize_subscribed(&mut self, turn: &mut Turn<'_>) -> Option<Initialization> {
-        let patience_ms = turn.settings.group_share_initialize_retry_interval_ms;
-        if (1..=patience_ms).contains(&self.notes.next_attempt_at.ms_since(turn.now)) {
+    /// Starts initializing the subscribed partitions that have no state, unless an attempt is already running.
+    pub(super) fn initialize_subscribed(&mut self, context: &mut Turn<'_>) -> Option<Initialization> {
+        let retry_interval_ms = context.settings.group_share_initialize_retry_interval_ms;
+        if (1..=retry_interval_ms).contains(&self.notes.next_attempt_at.ms_since(context.now)) {
             return None;
         }
         self.notes.attempt = None;
         let missing =
-            (!self.is_checked(turn)).then(|| self.group.uninitialized(turn)).filter(|it| !it.is_empty())?;
+            (!self.is_checked(context)).then(|| self.group.uninitialized(context)).filter(|it| !it.is_empty())?;
         let known = self.group.shared.initialized_topics();
         let start =
             |it: TopicPartition| (it, if known.contains(&it.0) { Offset::ZERO } else { Offset::NONE });
-        Some(self.initialize(turn, missing.into_iter().map(start).collect()))
+        Some(self.initialize(context, missing.into_iter().map(start).collect()))
     }
 
-    fn initialize(&mut self, turn: &mut Turn<'_>, starts: Vec<(TopicPartition, Offset)>) -> Initialization {
+    fn initialize(&mut self, context: &mut Turn<'_>, starts: Vec<(TopicPartition, Offset)>) -> Initialization {
         self.change_shared(|shared| {
             for (partition @ (topic, _), _) in &starts {
-                let name = turn.topics.image.topic_by_id(*topic).map(|topic| topic.name.clone());
+                let name = context.topics.image.topic_by_id(*topic).map(|topic| topic.name.clone());
                 shared.names.insert(*topic, name.unwrap_or_default());
                 shared.deleting.remove(topic);
                 shared.initializing.insert(*partition);
             }
         });
         self.is_changed = true;
-        self.update_epoch(turn);
+        self.update_epoch(context);
         self.notes.attempt = Some(self.group.epoch);
-        self.notes.next_attempt_at = turn.now.plus_ms(turn.settings.group_share_initialize_retry_interval_ms);
+        self.notes.next_attempt_at = context.now.plus_ms(context.settings.group_share_initialize_retry_interval_ms);
         Initialization { state_epoch: self.group.epoch, starts }
     }
 
-    /// Only the last attempt counts: a request of a later one could still reset a partition that members read.
-    fn end_attempt(&mut self, turn: &Turn<'_>, state_epoch: i32, pause_ms: i64) -> Result<(), Refusal> {
+    /// Ends the attempt with `state_epoch`. Only the latest attempt is accepted, because a request of a later attempt could still
+    /// reset a partition that members are reading.
+    fn end_attempt(&mut self, context: &Turn<'_>, state_epoch: i32, pause_ms: i64) -> Result<(), Refusal> {
         self.notes.attempt.take_if(|last| *last == state_epoch).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        self.notes.next_attempt_at = turn.now.plus_ms(pause_ms);
+        self.notes.next_attempt_at = context.now.plus_ms(pause_ms);
         Ok(())
     }
 
@@ -158,84 +160,85 @@ impl Draft {
         });
     }
 
-    /// Returns the partitions whose states are to be deleted. Share coordinators drop those of deleted topics by themselves.
-    fn begin_deletion(&mut self, turn: &Turn<'_>, wanted: Option<BTreeSet<TopicId>>) -> Partitions {
+    /// Returns the partitions whose state must be deleted. Share coordinators remove the state of deleted topics on their own.
+    fn begin_deletion(&mut self, context: &Turn<'_>, requested: Option<BTreeSet<TopicId>>) -> Partitions {
         let known = self.group.shared.names.keys().copied();
-        let topics = known.filter(|topic| wanted.as_ref().is_none_or(|wanted| wanted.contains(topic)));
-        let (topics, gone) = topics.partition(|topic| turn.topics.image.topic_by_id(*topic).is_some());
+        let topics = known.filter(|topic| requested.as_ref().is_none_or(|requested| requested.contains(topic)));
+        let (topics, gone) = topics.partition(|topic| context.topics.image.topic_by_id(*topic).is_some());
         self.forget(&gone);
         self.change_shared(|shared| {
             shared.remove(&topics);
             shared.deleting.extend(&topics);
         });
-        partitions_of(turn, &topics)
+        partitions_of(context, &topics)
     }
 }
 
-fn partitions_of(turn: &Turn<'_>, topics: &BTreeSet<TopicId>) -> Partitions {
-    let topics = topics.iter().filter_map(|id| turn.topics.image.topic_by_id(*id));
+fn partitions_of(context: &Turn<'_>, topics: &BTreeSet<TopicId>) -> Partitions {
+    let topics = topics.iter().filter_map(|id| context.topics.image.topic_by_id(*id));
     topics.flat_map(|topic| topic.partitions().map(|(index, _)| (topic.id, index))).collect()
 }
 
-/// The other partitions of a topic that is new to the group are initialized too, or they would pass for new partitions.
+/// Starts changing start offsets. For a topic that is new to the group, all other partitions are initialized too. Otherwise they
+/// would later be treated as newly added partitions.
 pub(in crate::group) fn alter(
     groups: &mut Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     AlterStarts(id, starts): AlterStarts,
 ) -> Result<Initialization, Refusal> {
     if id.is_empty() || id.len() > NAME_BYTES_MAX {
         return Err(ErrorCode::InvalidGroupId.into());
     }
-    let mut draft = migration::open_or_create(groups, turn, &id, ModernType::Share)?;
-    draft.group.check_empty()?;
+    let mut pending = migration::open_or_create(groups, context, &id, ModernType::Share)?;
+    pending.group.check_empty()?;
     let topics = BTreeSet::from_iter(starts.iter().map(|((topic, _), _)| *topic));
-    let others = partitions_of(turn, &(&topics - &draft.group.shared.initialized_topics()));
+    let others = partitions_of(context, &(&topics - &pending.group.shared.initialized_topics()));
     let mut all = BTreeMap::from_iter(others.into_iter().map(|partition| (partition, Offset::NONE)));
     all.extend(starts);
-    let initialization = draft.initialize(turn, all.into_iter().collect());
-    draft.finish(groups, turn);
+    let initialization = pending.initialize(context, all.into_iter().collect());
+    pending.finish(groups, context);
     Ok(initialization)
 }
 
 pub(in crate::group) fn step(
     groups: &mut Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     SharedPartitions(id, step): SharedPartitions,
 ) -> Result<Partitions, Refusal> {
-    let mut draft = Draft::open(groups, &id, ModernType::Share)?;
-    let mut concerned = Partitions::new();
+    let mut pending = Draft::open(groups, &id, ModernType::Share)?;
+    let mut affected = Partitions::new();
     match step {
-        SharedStep::List => return Ok(draft.group.shared.initialized.clone()),
+        SharedStep::List => return Ok(pending.group.shared.initialized.clone()),
         SharedStep::Initialized(Initialization { state_epoch, starts }) => {
-            draft.end_attempt(turn, state_epoch, 0)?;
-            draft.change_shared(|shared| {
-                concerned
+            pending.end_attempt(context, state_epoch, 0)?;
+            pending.change_shared(|shared| {
+                affected
                     .extend(starts.iter().filter_map(|(partition, _)| shared.initializing.take(partition)));
-                shared.initialized.extend(&concerned);
+                shared.initialized.extend(&affected);
             });
         }
-        SharedStep::NotInitialized(state_epoch) => draft.end_attempt(turn, state_epoch, ATTEMPT_PAUSE_MS)?,
+        SharedStep::NotInitialized(state_epoch) => pending.end_attempt(context, state_epoch, ATTEMPT_PAUSE_MS)?,
         SharedStep::Delete(topics) => {
-            draft.group.check_empty()?;
-            concerned = draft.begin_deletion(turn, topics.map(BTreeSet::from_iter));
+            pending.group.check_empty()?;
+            affected = pending.begin_deletion(context, topics.map(BTreeSet::from_iter));
         }
-        SharedStep::Deleted(topics) => draft.forget(&topics.into_iter().collect()),
+        SharedStep::Deleted(topics) => pending.forget(&topics.into_iter().collect()),
     }
-    draft.update_epoch(turn);
-    draft.finish(groups, turn);
-    Ok(concerned)
+    pending.update_epoch(context);
+    pending.finish(groups, context);
+    Ok(affected)
 }
 
-/// Share groups forget topics that are gone.
+/// Removes deleted topics from all share groups.
 pub(in crate::group) fn topics_deleted(
     groups: &Groups,
-    turn: &mut Turn<'_>,
+    context: &mut Turn<'_>,
     topics: &[(ByteString, TopicId)],
 ) {
     let topics = topics.iter().map(|(_, id)| *id).collect();
     for group in groups.moderns().filter(|group| group.has_share_state()) {
-        let mut draft = Draft::new(group.clone());
-        draft.forget(&topics);
-        turn.out.records.extend(draft.records);
+        let mut pending = Draft::new(group.clone());
+        pending.forget(&topics);
+        context.out.records.extend(pending.records);
     }
 }

@@ -1,4 +1,4 @@
-//! The topics of the cluster as groups see them: the metadata image, and the hashes that show when a group must rebalance.
+//! The coordinator's view of the cluster's topics: the metadata image, and the hashes that show when a group must rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use twox_hash::XxHash3_64;
 
 use crate::metadata::{MetadataImage, TopicImage};
 
-/// See the file.
+/// The current metadata image with cached topic hashes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::group) struct Topics {
     pub(super) image: Arc<MetadataImage>,
-    /// The end of the metadata when a partition or a broker last changed.
+    /// The metadata offset at the last change of a partition or broker.
     pub(super) version: Offset,
-    /// The end of the metadata when a topic last came or went.
+    /// The metadata offset at the last creation or deletion of a topic.
     pub(super) names_version: Offset,
     hashes: BTreeMap<TopicId, i64>,
 }
@@ -32,17 +32,18 @@ impl Topics {
         self.image = image;
     }
 
-    /// The current id of a topic; zero if it does not exist.
+    /// Returns the current id of a topic, or zero if it does not exist.
     pub(in crate::group) fn id_of(&self, name: &str) -> TopicId {
         self.image.topic(name).map_or(TopicId::ZERO, |topic| topic.id)
     }
 
-    /// The ids of those topics that exist.
+    /// Returns the ids of the named topics that exist.
     pub(super) fn ids<'a>(&self, names: impl Iterator<Item = &'a ByteString>) -> BTreeSet<TopicId> {
         names.filter_map(|name| Some(self.image.topic(name)?.id)).collect()
     }
 
-    /// Kafka's hash of these topics (KIP-1101). With another value every group would rebalance when it moves from or to Kafka.
+    /// Returns Kafka's metadata hash of these topics (KIP-1101). A different hash would make every group rebalance when it
+    /// migrates from or to Kafka.
     pub(super) fn hash(&mut self, names: &BTreeSet<&ByteString>) -> i64 {
         let mut bytes = Vec::new();
         for topic in names.iter().filter_map(|name| self.image.topic(name)) {

@@ -1,11 +1,11 @@
-//! OffsetCommit, OffsetFetch, and what administrators do.
+//! Tests of OffsetCommit, OffsetFetch and the admin APIs.
 
 use milena_protocol::messages::metadata_records::TopicRecord;
 
 use super::*;
 
-fn result(world: &mut World, request: Request) -> Result<ErrorCode, ErrorCode> {
-    match world.ask(request) {
+fn result(fixture: &mut World, request: Request) -> Result<ErrorCode, ErrorCode> {
+    match fixture.ask(request) {
         Reply::Commit(result) => result.map(|topics| topics[0].partitions[0].1),
         other => panic!("not a commit: {other:?}"),
     }
@@ -13,8 +13,8 @@ fn result(world: &mut World, request: Request) -> Result<ErrorCode, ErrorCode> {
 
 #[test]
 fn commit_writes_one_record_and_reads_back() {
-    let mut world = World::new();
-    let outcome = world.coordinator.handle(world.now, Ticket(5), commit(caller(&ByteString::new(), -1), 42));
+    let mut fixture = World::new();
+    let outcome = fixture.coordinator.handle(fixture.now, Ticket(5), commit(caller(&ByteString::new(), -1), 42));
     let errors = TopicErrors {
         name: "truck_gps".into(),
         id: topic_id(),
@@ -22,9 +22,9 @@ fn commit_writes_one_record_and_reads_back() {
     };
     assert_eq!(outcome.replies, [(Ticket(5), Reply::Commit(Ok(vec![errors])))]);
     assert_eq!(outcome.records.len(), 1);
-    assert_eq!(world.state(), "Dead", "the record has not been replayed");
-    world.take_in(outcome);
-    assert_eq!(world.state(), "Empty");
+    assert_eq!(fixture.state(), "Dead", "the record has not been replayed");
+    fixture.take_in(outcome);
+    assert_eq!(fixture.state(), "Empty");
     let partition = PartitionOffset {
         index: PartitionIndex(0),
         offset: Offset(42),
@@ -33,16 +33,16 @@ fn commit_writes_one_record_and_reads_back() {
         is_unstable: false,
     };
     let expected = TopicOffsets { name: "truck_gps".into(), id: TopicId::ZERO, partitions: vec![partition] };
-    assert_eq!(fetch(&mut world), std::slice::from_ref(&expected));
-    world.fail_over();
-    assert_eq!(fetch(&mut world), [expected]);
+    assert_eq!(fetch(&mut fixture), std::slice::from_ref(&expected));
+    fixture.fail_over();
+    assert_eq!(fetch(&mut fixture), [expected]);
 }
 
 #[test]
 fn committed_offset_is_written_as_kafka_writes_it() {
-    let mut world = World::new();
-    world.ask(commit_with(caller(&ByteString::new(), -1), 42, Some("m".into())));
-    let (key, value) = &world.log[0];
+    let mut fixture = World::new();
+    fixture.ask(commit_with(caller(&ByteString::new(), -1), 42, Some("m".into())));
+    let (key, value) = &fixture.log[0];
     let mut expected_key = b"\x00\x01\x00\x06trucks\x00\x09truck_gps\x00\x00\x00\x00".to_vec();
     assert_eq!(key.as_ref(), expected_key);
     // Version 4: offset, leader epoch, compact metadata, commit timestamp, one tagged field with the topic id.
@@ -56,55 +56,55 @@ fn committed_offset_is_written_as_kafka_writes_it() {
 
 #[test]
 fn generation_and_member_are_checked() {
-    let mut world = World::new();
-    let nobody = ByteString::new();
-    assert_eq!(result(&mut world, commit(caller(&"x".into(), 3), 1)), Err(ErrorCode::GroupIdNotFound));
+    let mut fixture = World::new();
+    let no_member = ByteString::new();
+    assert_eq!(result(&mut fixture, commit(caller(&"x".into(), 3), 1)), Err(ErrorCode::GroupIdNotFound));
     let Request::Commit(older) = commit(caller(&"x".into(), 3), 1) else { unreachable!() };
     let older = Request::Commit(CommitOffsets { knows_member_epochs: false, ..older });
-    assert_eq!(result(&mut world, older), Err(ErrorCode::IllegalGeneration));
+    assert_eq!(result(&mut fixture, older), Err(ErrorCode::IllegalGeneration));
 
-    let a = world.stable(&["a"]).remove(0);
-    assert_eq!(result(&mut world, commit(caller(&a, 1), 1)), Ok(ErrorCode::None));
-    assert_eq!(result(&mut world, commit(caller(&a, 2), 1)), Err(ErrorCode::IllegalGeneration));
-    assert_eq!(result(&mut world, commit(caller(&"x".into(), 1), 1)), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(result(&mut world, commit(caller(&nobody, -1), 1)), Err(ErrorCode::UnknownMemberId));
+    let a = fixture.stable(&["a"]).remove(0);
+    assert_eq!(result(&mut fixture, commit(caller(&a, 1), 1)), Ok(ErrorCode::None));
+    assert_eq!(result(&mut fixture, commit(caller(&a, 2), 1)), Err(ErrorCode::IllegalGeneration));
+    assert_eq!(result(&mut fixture, commit(caller(&"x".into(), 1), 1)), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(result(&mut fixture, commit(caller(&no_member, -1), 1)), Err(ErrorCode::UnknownMemberId));
 
-    world.join_new("b");
-    assert_eq!(result(&mut world, commit(caller(&a, 1), 2)), Ok(ErrorCode::None), "still the old generation");
-    world.rejoin("a", &a);
-    assert_eq!(world.state(), "CompletingRebalance");
-    assert_eq!(result(&mut world, commit(caller(&a, 2), 3)), Err(ErrorCode::RebalanceInProgress));
-    assert_eq!(result(&mut world, commit(caller(&a, 1), 3)), Err(ErrorCode::IllegalGeneration));
+    fixture.join_new("b");
+    assert_eq!(result(&mut fixture, commit(caller(&a, 1), 2)), Ok(ErrorCode::None), "still the old generation");
+    fixture.rejoin("a", &a);
+    assert_eq!(fixture.state(), "CompletingRebalance");
+    assert_eq!(result(&mut fixture, commit(caller(&a, 2), 3)), Err(ErrorCode::RebalanceInProgress));
+    assert_eq!(result(&mut fixture, commit(caller(&a, 1), 3)), Err(ErrorCode::IllegalGeneration));
 }
 
 #[test]
 fn commit_is_a_sign_of_life() {
-    let mut world = World::new();
-    let a = world.stable(&["a"]).remove(0);
+    let mut fixture = World::new();
+    let a = fixture.stable(&["a"]).remove(0);
     for offset in 0..5 {
-        world.pass_ms(i64::from(SESSION_MS) - 1);
-        assert_eq!(result(&mut world, commit(caller(&a, 1), offset)), Ok(ErrorCode::None));
+        fixture.pass_ms(i64::from(SESSION_MS) - 1);
+        assert_eq!(result(&mut fixture, commit(caller(&a, 1), offset)), Ok(ErrorCode::None));
     }
 }
 
 #[test]
 fn metadata_has_a_limit_in_characters() {
-    let mut world = World::new();
-    let nobody = caller(&ByteString::new(), -1);
+    let mut fixture = World::new();
+    let standalone = caller(&ByteString::new(), -1);
     let fits = "ä".repeat(4096);
-    assert_eq!(result(&mut world, commit_with(nobody.clone(), 1, Some(fits.into()))), Ok(ErrorCode::None));
-    let too_large = commit_with(nobody, 2, Some("x".repeat(4097).into()));
-    assert_eq!(result(&mut world, too_large), Ok(ErrorCode::OffsetMetadataTooLarge));
-    assert_eq!(fetch(&mut world)[0].partitions[0].offset, Offset(1));
+    assert_eq!(result(&mut fixture, commit_with(standalone.clone(), 1, Some(fits.into()))), Ok(ErrorCode::None));
+    let too_large = commit_with(standalone, 2, Some("x".repeat(4097).into()));
+    assert_eq!(result(&mut fixture, too_large), Ok(ErrorCode::OffsetMetadataTooLarge));
+    assert_eq!(fetch(&mut fixture)[0].partitions[0].offset, Offset(1));
 }
 
 #[test]
 fn offset_of_an_earlier_topic_of_the_name_is_none() {
-    let mut world = World::new();
-    world.ask(commit(caller(&ByteString::new(), -1), 5));
+    let mut fixture = World::new();
+    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
     let mut at = |id: TopicId| {
         let topics = Some(vec![("truck_gps".into(), id, vec![PartitionIndex(0)])]);
-        let Reply::Fetch(Ok(topics)) = world.ask(Request::Fetch(FetchOffsets {
+        let Reply::Fetch(Ok(topics)) = fixture.ask(Request::Fetch(FetchOffsets {
             caller: None,
             group: GROUP.into(),
             topics,
@@ -121,7 +121,7 @@ fn offset_of_an_earlier_topic_of_the_name_is_none() {
 
 #[test]
 fn what_was_never_committed_is_none_and_no_error() {
-    let mut world = World::new();
+    let mut fixture = World::new();
     let topics = Some(vec![("t".into(), TopicId::ZERO, vec![PartitionIndex(3)])]);
     let partition = PartitionOffset {
         index: PartitionIndex(3),
@@ -131,7 +131,7 @@ fn what_was_never_committed_is_none_and_no_error() {
         is_unstable: false,
     };
     let none = TopicOffsets { name: "t".into(), id: TopicId::ZERO, partitions: vec![partition] };
-    let reply = world.ask(Request::Fetch(FetchOffsets {
+    let reply = fixture.ask(Request::Fetch(FetchOffsets {
         caller: None,
         group: "unknown".into(),
         topics,
@@ -142,51 +142,51 @@ fn what_was_never_committed_is_none_and_no_error() {
 
 #[test]
 fn deleted_topics_take_their_offsets_along() {
-    let mut world = World::new();
-    world.ask(commit(caller(&ByteString::new(), -1), 5));
-    world.ask(Request::TopicsDeleted(vec![("truck_gps".into(), TopicId(Uuid::from_u128(99)))]));
-    assert_eq!(fetch(&mut world).len(), 1, "another topic of that name");
-    world.ask(Request::TopicsDeleted(vec![("truck_gps".into(), topic_id())]));
-    assert_eq!(fetch(&mut world), Vec::new());
+    let mut fixture = World::new();
+    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
+    fixture.ask(Request::TopicsDeleted(vec![("truck_gps".into(), TopicId(Uuid::from_u128(99)))]));
+    assert_eq!(fetch(&mut fixture).len(), 1, "another topic of that name");
+    fixture.ask(Request::TopicsDeleted(vec![("truck_gps".into(), topic_id())]));
+    assert_eq!(fetch(&mut fixture), Vec::new());
 }
 
 #[test]
 fn topic_that_is_deleted_twice_takes_its_offsets_along() {
-    let mut world = World::new();
-    world.ask(commit(caller(&ByteString::new(), -1), 5));
+    let mut fixture = World::new();
+    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
     let ids = [topic_id(), TopicId(Uuid::from_u128(99))];
-    world.ask(Request::TopicsDeleted(ids.map(|id| ("truck_gps".into(), id)).to_vec()));
-    assert_eq!(fetch(&mut world), Vec::new());
+    fixture.ask(Request::TopicsDeleted(ids.map(|id| ("truck_gps".into(), id)).to_vec()));
+    assert_eq!(fetch(&mut fixture), Vec::new());
 }
 
 #[test]
 fn only_groups_without_members_can_be_deleted() {
-    let mut world = World::new();
-    let a = world.stable(&["a"]).remove(0);
-    world.ask(commit(caller(&a, 1), 5));
-    let delete = |world: &mut World, id: &'static str| match world.ask(Request::Delete(vec![id.into()])) {
+    let mut fixture = World::new();
+    let a = fixture.stable(&["a"]).remove(0);
+    fixture.ask(commit(caller(&a, 1), 5));
+    let delete = |fixture: &mut World, id: &'static str| match fixture.ask(Request::Delete(vec![id.into()])) {
         Reply::Delete(results) => results[0].1,
         other => panic!("not deleted: {other:?}"),
     };
-    assert_eq!(delete(&mut world, GROUP), ErrorCode::NonEmptyGroup);
-    assert_eq!(delete(&mut world, "unknown"), ErrorCode::GroupIdNotFound);
-    world.leave(&a);
-    assert_eq!(delete(&mut world, GROUP), ErrorCode::None);
-    assert_eq!(world.state(), "Dead");
-    world.fail_over();
-    assert_eq!((world.state(), fetch(&mut world)), ("Dead", Vec::new()));
+    assert_eq!(delete(&mut fixture, GROUP), ErrorCode::NonEmptyGroup);
+    assert_eq!(delete(&mut fixture, "unknown"), ErrorCode::GroupIdNotFound);
+    fixture.leave(&a);
+    assert_eq!(delete(&mut fixture, GROUP), ErrorCode::None);
+    assert_eq!(fixture.state(), "Dead");
+    fixture.fail_over();
+    assert_eq!((fixture.state(), fetch(&mut fixture)), ("Dead", Vec::new()));
 }
 
 #[test]
 fn groups_are_listed_by_state_and_type_in_any_case() {
-    let mut world = World::new();
-    world.stable(&["a"]);
+    let mut fixture = World::new();
+    fixture.stable(&["a"]);
     let other = Caller { group: "simple".into(), ..caller(&ByteString::new(), -1) };
-    world.ask(commit(other, 1));
+    fixture.ask(commit(other, 1));
     let mut list = |states: &[&'static str], types: &[&'static str]| {
         let names = |names: &[&'static str]| names.iter().map(|name| ByteString::from_static(name)).collect();
         let filter = ListFilter { states: names(states), types: names(types) };
-        let Reply::List(listed) = world.ask(Request::List(filter)) else { panic!("a list") };
+        let Reply::List(listed) = fixture.ask(Request::List(filter)) else { panic!("a list") };
         listed.into_iter().map(|listed| (listed.group.to_string(), listed.state)).collect::<Vec<_>>()
     };
     let (simple, trucks) = (("simple".to_owned(), "Empty"), (GROUP.to_owned(), "Stable"));
@@ -199,93 +199,93 @@ fn groups_are_listed_by_state_and_type_in_any_case() {
 
 #[test]
 fn description_shows_metadata_of_stable_groups_only() {
-    let mut world = World::new();
-    let a = world.stable(&["a"]).remove(0);
-    let describe = |world: &mut World| match world.ask(Request::Describe(vec![GROUP.into()])) {
+    let mut fixture = World::new();
+    let a = fixture.stable(&["a"]).remove(0);
+    let describe = |fixture: &mut World| match fixture.ask(Request::Describe(vec![GROUP.into()])) {
         Reply::Describe(mut groups) => match groups.remove(0).1 {
             Described::Group(description) => description,
             other => panic!("not described: {other:?}"),
         },
         other => panic!("not described: {other:?}"),
     };
-    let stable = describe(&mut world);
+    let stable = describe(&mut fixture);
     assert_eq!((stable.state, &stable.protocol), ("Stable", &"range".into()));
     assert_eq!(stable.members[0].metadata, subscription("truck_gps"));
     assert_eq!(stable.members[0].assignment, share_of(&a));
-    world.join_new("b");
-    let preparing = describe(&mut world);
+    fixture.join_new("b");
+    let preparing = describe(&mut fixture);
     assert_eq!((preparing.state, &preparing.protocol), ("PreparingRebalance", &"".into()));
     assert_eq!(preparing.members[0].metadata, Bytes::new());
     let unknown = Reply::Describe(vec![("x".into(), Described::Unknown)]);
-    assert_eq!(world.ask(Request::Describe(vec!["x".into()])), unknown);
+    assert_eq!(fixture.ask(Request::Describe(vec!["x".into()])), unknown);
 }
 
 fn delete_offsets(
-    world: &mut World,
+    fixture: &mut World,
     topic: &'static str,
     partitions: &[i32],
 ) -> Result<(usize, ErrorCode), ErrorCode> {
     let indexes: Vec<_> = partitions.iter().copied().map(PartitionIndex).collect();
-    let before = world.log.len();
+    let before = fixture.log.len();
     let request = DeleteOffsets { group: GROUP.into(), topics: vec![(topic.into(), indexes.clone())] };
-    let Reply::DeleteOffsets(result) = world.ask(Request::DeleteOffsets(request)) else { panic!("deleted") };
+    let Reply::DeleteOffsets(result) = fixture.ask(Request::DeleteOffsets(request)) else { panic!("deleted") };
     let mut topics = result?;
-    let (name, answered, error) = topics.remove(0);
-    assert_eq!((name.as_ref(), answered), (topic, indexes));
-    Ok((world.log.len() - before, error))
+    let (name, returned, error) = topics.remove(0);
+    assert_eq!((name.as_ref(), returned), (topic, indexes));
+    Ok((fixture.log.len() - before, error))
 }
 
 #[test]
 fn offsets_are_deleted_one_by_one_and_stay_so() {
-    let mut world = World::new();
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[0]), Err(ErrorCode::GroupIdNotFound));
-    world.ask(commit(caller(&ByteString::new(), -1), 5));
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[1]), Ok((0, ErrorCode::None)), "never committed");
-    assert_eq!(delete_offsets(&mut world, "other", &[0]), Ok((0, ErrorCode::None)));
-    assert_eq!(fetch(&mut world).len(), 1);
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[0, 1, 0]), Ok((1, ErrorCode::None)));
-    assert_eq!(fetch(&mut world), []);
-    world.fail_over();
-    assert_eq!(fetch(&mut world), []);
+    let mut fixture = World::new();
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[0]), Err(ErrorCode::GroupIdNotFound));
+    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[1]), Ok((0, ErrorCode::None)), "never committed");
+    assert_eq!(delete_offsets(&mut fixture, "other", &[0]), Ok((0, ErrorCode::None)));
+    assert_eq!(fetch(&mut fixture).len(), 1);
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[0, 1, 0]), Ok((1, ErrorCode::None)));
+    assert_eq!(fetch(&mut fixture), []);
+    fixture.fail_over();
+    assert_eq!(fetch(&mut fixture), []);
 }
 
 #[test]
 fn offsets_that_members_use_are_not_deleted() {
-    let mut world = World::new();
-    let member = world.stable(&["a"]).remove(0);
-    world.ask(commit(caller(&member, 1), 5));
+    let mut fixture = World::new();
+    let member = fixture.stable(&["a"]).remove(0);
+    fixture.ask(commit(caller(&member, 1), 5));
     let subscribed = Ok((0, ErrorCode::GroupSubscribedToTopic));
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[0]), subscribed);
-    assert_eq!(delete_offsets(&mut world, "other", &[0]), Ok((0, ErrorCode::None)));
-    world.fail_over();
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[0]), subscribed, "as the log tells");
-    assert_eq!(world.leave(&member), ErrorCode::None);
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[0]), Ok((1, ErrorCode::None)));
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[0]), subscribed);
+    assert_eq!(delete_offsets(&mut fixture, "other", &[0]), Ok((0, ErrorCode::None)));
+    fixture.fail_over();
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[0]), subscribed, "the subscription is restored from the log");
+    assert_eq!(fixture.leave(&member), ErrorCode::None);
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[0]), Ok((1, ErrorCode::None)));
 }
 
 #[test]
 fn offsets_of_a_group_of_another_kind_wait_for_its_members() {
-    let mut world = World::new();
-    let refused = world.ask(Request::Join(JoinGroup { protocol_type: "connect".into(), ..join("a") }));
-    let Reply::Join(Err(refused)) = refused else { panic!("{refused:?}") };
-    world.send(Request::Join(JoinGroup {
-        member: refused.member,
+    let mut fixture = World::new();
+    let rejection = fixture.ask(Request::Join(JoinGroup { protocol_type: "connect".into(), ..join("a") }));
+    let Reply::Join(Err(rejection)) = rejection else { panic!("{rejection:?}") };
+    fixture.send(Request::Join(JoinGroup {
+        member: rejection.member,
         protocol_type: "connect".into(),
         ..join("a")
     }));
-    assert_eq!(delete_offsets(&mut world, "truck_gps", &[0]), Err(ErrorCode::NonEmptyGroup));
+    assert_eq!(delete_offsets(&mut fixture, "truck_gps", &[0]), Err(ErrorCode::NonEmptyGroup));
 }
 
 #[test]
 fn names_that_a_record_cannot_hold_are_not_committed() {
     let long = || ByteString::from("x".repeat(i16::MAX as usize + 1));
-    let mut world =
+    let mut fixture =
         World::with(GroupSettings { offset_metadata_max_bytes: usize::MAX, ..GroupSettings::default() });
-    let nobody = |group| Caller { group, generation: -1, ..Caller::default() };
-    let refused = world.ask(commit(nobody(long()), 7));
-    assert_eq!(refused, Reply::Commit(Err(ErrorCode::InvalidGroupId)));
-    let Reply::Commit(Ok(topics)) = world.ask(commit_with(nobody(GROUP.into()), 7, Some(long()))) else {
-        panic!("judged by partition")
+    let standalone = |group| Caller { group, generation: -1, ..Caller::default() };
+    let rejection = fixture.ask(commit(standalone(long()), 7));
+    assert_eq!(rejection, Reply::Commit(Err(ErrorCode::InvalidGroupId)));
+    let Reply::Commit(Ok(topics)) = fixture.ask(commit_with(standalone(GROUP.into()), 7, Some(long()))) else {
+        panic!("expected a result per partition")
     };
     assert_eq!(topics[0].partitions, [(PartitionIndex(0), ErrorCode::OffsetMetadataTooLarge)]);
 }
@@ -304,80 +304,80 @@ fn end(producer: i64, is_commit: bool) -> Request {
     Request::EndTransaction(EndTransaction { producer, epoch, is_commit, coordinator_epoch: 0, version: 2 })
 }
 
-fn committed(world: &mut World) -> Option<i64> {
-    let topics = fetch(world);
+fn committed(fixture: &mut World) -> Option<i64> {
+    let topics = fetch(fixture);
     topics.first().map(|topic| topic.partitions[0].offset.0)
 }
 
 #[test]
 fn offsets_of_a_transaction_count_when_it_is_committed() {
     for (is_commit, expected) in [(true, Some(7)), (false, None)] {
-        let mut world = World::new();
-        assert!(matches!(world.ask(part(1, 7)), Reply::Commit(Ok(_))));
-        assert_eq!((committed(&mut world), world.state()), (None, "Empty"));
-        world.fail_over();
+        let mut fixture = World::new();
+        assert!(matches!(fixture.ask(part(1, 7)), Reply::Commit(Ok(_))));
+        assert_eq!((committed(&mut fixture), fixture.state()), (None, "Empty"));
+        fixture.fail_over();
         let topics = Some(vec![("truck_gps".into(), topic_id(), vec![PartitionIndex(0)])]);
         let stable = FetchOffsets { caller: None, group: GROUP.into(), topics, requires_stable: true };
-        let Reply::Fetch(Ok(found)) = world.ask(Request::Fetch(stable.clone())) else { panic!("offsets") };
+        let Reply::Fetch(Ok(found)) = fixture.ask(Request::Fetch(stable.clone())) else { panic!("offsets") };
         assert!(found[0].partitions[0].is_unstable);
-        world.ask(end(1, is_commit));
-        assert_eq!(committed(&mut world), expected);
-        let Reply::Fetch(Ok(found)) = world.ask(Request::Fetch(stable)) else { panic!("offsets") };
+        fixture.ask(end(1, is_commit));
+        assert_eq!(committed(&mut fixture), expected);
+        let Reply::Fetch(Ok(found)) = fixture.ask(Request::Fetch(stable)) else { panic!("offsets") };
         assert!(!found[0].partitions[0].is_unstable);
-        world.fail_over();
-        assert_eq!(committed(&mut world), expected);
+        fixture.fail_over();
+        assert_eq!(committed(&mut fixture), expected);
     }
 }
 
-/// Of several commits the one counts whose record came last, whichever transaction ended last.
+/// The commit with the latest record wins, regardless of which transaction ended last.
 #[test]
 fn later_records_win_whenever_transactions_end() {
-    let mut world = World::new();
-    world.ask(part(1, 10));
-    world.ask(part(2, 20));
-    world.ask(end(2, true));
-    world.ask(end(1, true));
-    assert_eq!(committed(&mut world), Some(20));
-    world.ask(part(1, 30));
-    world.ask(commit(caller(&ByteString::new(), -1), 40));
-    world.ask(end(1, true));
-    assert_eq!(committed(&mut world), Some(40));
+    let mut fixture = World::new();
+    fixture.ask(part(1, 10));
+    fixture.ask(part(2, 20));
+    fixture.ask(end(2, true));
+    fixture.ask(end(1, true));
+    assert_eq!(committed(&mut fixture), Some(20));
+    fixture.ask(part(1, 30));
+    fixture.ask(commit(caller(&ByteString::new(), -1), 40));
+    fixture.ask(end(1, true));
+    assert_eq!(committed(&mut fixture), Some(40));
 }
 
 #[test]
 fn group_that_is_deleted_gets_no_offsets_from_open_transactions() {
-    let mut world = World::new();
-    world.ask(part(1, 10));
-    world.ask(Request::Delete(vec![GROUP.into()]));
-    world.ask(end(1, true));
-    assert_eq!(committed(&mut world), None);
+    let mut fixture = World::new();
+    fixture.ask(part(1, 10));
+    fixture.ask(Request::Delete(vec![GROUP.into()]));
+    fixture.ask(end(1, true));
+    assert_eq!(committed(&mut fixture), None);
 }
 
 /// The tombstones are missing if the log rejects them, or if the coordinator moves while the topic is deleted.
 #[test]
 fn recreated_topic_inherits_no_offsets_without_tombstones() {
-    let mut world = World::new();
-    world.ask(commit(caller(&ByteString::new(), -1), 5));
+    let mut fixture = World::new();
+    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
     let mut image = MetadataImage::default();
     let recreated = TopicRecord { name: "truck_gps".into(), topic_id: Uuid::from_u128(8) };
     image.replay(Offset(0), &recreated.into()).unwrap();
-    world.coordinator.set_image(Arc::new(image));
-    assert_eq!(fetch(&mut world), Vec::new());
+    fixture.coordinator.set_image(Arc::new(image));
+    assert_eq!(fetch(&mut fixture), Vec::new());
     let topics = Some(vec![("truck_gps".into(), TopicId::ZERO, vec![PartitionIndex(0)])]);
     let by_name = FetchOffsets { caller: None, group: GROUP.into(), topics, requires_stable: false };
-    let Reply::Fetch(Ok(found)) = world.ask(Request::Fetch(by_name)) else { panic!("offsets") };
+    let Reply::Fetch(Ok(found)) = fixture.ask(Request::Fetch(by_name)) else { panic!("offsets") };
     assert_eq!(found[0].partitions[0].offset, Offset::NONE);
 }
 
 #[test]
 fn late_cleanup_of_a_deleted_topic_keeps_pending_offsets_of_the_recreated_topic() {
-    let mut world = World::new();
+    let mut fixture = World::new();
     let deleted = TopicId(Uuid::from_u128(6));
     let Request::Commit(mut old) = commit(caller(&ByteString::new(), -1), 5) else { panic!("a commit") };
     old.topics[0].id = deleted;
-    world.ask(Request::Commit(old));
-    world.ask(part(1, 10));
-    world.ask(Request::TopicsDeleted(vec![("truck_gps".into(), deleted)]));
-    world.ask(end(1, true));
-    assert_eq!(committed(&mut world), Some(10));
+    fixture.ask(Request::Commit(old));
+    fixture.ask(part(1, 10));
+    fixture.ask(Request::TopicsDeleted(vec![("truck_gps".into(), deleted)]));
+    fixture.ask(end(1, true));
+    assert_eq!(committed(&mut fixture), Some(10));
 }

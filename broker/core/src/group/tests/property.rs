@@ -1,4 +1,4 @@
-//! Random members doing random things: whatever they do, the group stays whole and nobody waits forever.
+//! Property test: under random member actions, the group stays consistent and no request waits forever.
 
 use std::collections::BTreeMap;
 
@@ -35,13 +35,13 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// What the clients of a test know.
+/// The client-side state of the simulated members.
 #[derive(Default)]
 struct Clients {
     members: [ByteString; CLIENTS],
     generations: [i32; CLIENTS],
     instances: [Option<ByteString>; CLIENTS],
-    /// The member ids that the client was told as leader, with the generation.
+    /// The generation and member ids that each client last received as leader.
     led: [Option<(i32, Vec<ByteString>)>; CLIENTS],
     parked: BTreeMap<Ticket, usize>,
     random: u128,
@@ -103,13 +103,13 @@ impl Clients {
                 self.generations[client] = joined.generation;
                 let members: Vec<_> = joined.members.iter().map(|member| member.member.clone()).collect();
                 if joined.leader == joined.member {
-                    assert!(members.contains(&joined.member), "a leader is told the members");
+                    assert!(members.contains(&joined.member), "a leader receives the member list");
                     self.led[client] = Some((joined.generation, members));
                 }
                 self.members[client] = joined.member;
             }
-            Reply::Join(Err(refused)) if refused.error == ErrorCode::MemberIdRequired => {
-                self.members[client] = refused.member;
+            Reply::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
+                self.members[client] = rejection.member;
             }
             Reply::Join(Err(JoinRefused {
                 error: ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId,
@@ -123,7 +123,7 @@ impl Clients {
             Reply::Sync(Ok(synced)) => {
                 assert_ne!(self.members[client], "", "only members are assigned anything");
                 let own = share_of(&self.members[client]);
-                // A static member that came back holds the share of the id it had before.
+                // A static member that rejoined keeps the assignment of its previous id.
                 let is_static = self.instances[client].is_some();
                 assert!(synced.assignment.is_empty() || synced.assignment == own || is_static);
             }
@@ -133,49 +133,49 @@ impl Clients {
 }
 
 fn run(acts: &[Act]) -> World {
-    let mut world = World::new();
+    let mut fixture = World::new();
     let mut clients = Clients::default();
     let mut generation = 0;
     for act in acts {
         match act {
-            Act::Pass { ms } => world.pass_ms(*ms),
+            Act::Pass { ms } => fixture.pass_ms(*ms),
             Act::FailOver => {
-                world.fail_over();
+                fixture.fail_over();
                 clients.parked.clear();
                 generation = 0;
             }
-            Act::RefuseAppends { refuse } => world.refuses_appends = *refuse,
+            Act::RefuseAppends { refuse } => fixture.refuses_appends = *refuse,
             _ => {
                 let (client, request) = clients.request(act).expect("every other act is a request");
-                let ticket = world.send(request);
-                clients.parked.insert(ticket, client);
+                let call_id = fixture.send(request);
+                clients.parked.insert(call_id, client);
             }
         }
-        for (ticket, reply) in std::mem::take(&mut world.inbox) {
-            let client = clients.parked.remove(&ticket).expect("every ticket is answered once");
+        for (call_id, reply) in std::mem::take(&mut fixture.inbox) {
+            let client = clients.parked.remove(&call_id).expect("every call gets one reply");
             clients.learn(client, reply);
         }
-        if let Some(group) = world.coordinator.groups.classic(GROUP) {
-            check(group, &world.coordinator.deadlines);
+        if let Some(group) = fixture.coordinator.groups.classic(GROUP) {
+            check(group, &fixture.coordinator.deadlines);
             assert!(group.generation >= generation, "generations grow");
             generation = group.generation;
         } else {
             generation = 0;
         }
     }
-    world
+    fixture
 }
 
-/// What holds after every step.
+/// Checks the invariants that hold after every step.
 fn check(group: &ClassicGroup, deadlines: &Deadlines) {
     for (id, member) in &group.members {
         assert_eq!(*id, member.id);
         assert!(!group.pending.contains(id));
         if let Some(instance) = &member.instance {
-            assert_eq!(group.static_member(instance), Some(id), "an instance is one member");
+            assert_eq!(group.static_member(instance), Some(id), "an instance id maps to one member");
         }
         let is_watched = deadlines.at(&Timer::Session(group.id.clone(), id.clone())).is_some();
-        assert!(is_watched || member.is_parked(), "a member that is gone is noticed");
+        assert!(is_watched || member.is_parked(), "every member has a session timer or a pending request");
         if member.awaiting_join.is_some() {
             assert_eq!(group.state, State::PreparingRebalance);
         }
@@ -190,9 +190,9 @@ fn check(group: &ClassicGroup, deadlines: &Deadlines) {
     let sync_timer = deadlines.at(&Timer::Sync(group.id.clone())).is_some();
     match group.state {
         State::Empty => assert!(group.members.is_empty()),
-        State::PreparingRebalance => assert!(join_timer, "a rebalance ends"),
+        State::PreparingRebalance => assert!(join_timer, "the join phase has a deadline"),
         State::CompletingRebalance => {
-            assert!(sync_timer || group.pending_sync.is_empty(), "a rebalance ends")
+            assert!(sync_timer || group.pending_sync.is_empty(), "the sync phase has a deadline")
         }
         State::Stable => {
             assert!(!group.members.is_empty());
@@ -220,13 +220,13 @@ proptest! {
 
     #[test]
     fn everybody_is_gone_after_silence(acts in prop::collection::vec(act(), 1..80)) {
-        let mut world = run(&acts);
-        world.refuses_appends = false;
-        world.pass_ms(20 * 60 * 1000);
-        let state = world.state();
+        let mut fixture = run(&acts);
+        fixture.refuses_appends = false;
+        fixture.pass_ms(20 * 60 * 1000);
+        let state = fixture.state();
         prop_assert!(state == "Empty" || state == "Dead", "{}", state);
-        let before = world.coordinator.offsets.clone();
-        world.fail_over();
-        prop_assert_eq!(&world.coordinator.offsets, &before);
+        let before = fixture.coordinator.offsets.clone();
+        fixture.fail_over();
+        prop_assert_eq!(&fixture.coordinator.offsets, &before);
     }
 }

@@ -1,4 +1,4 @@
-//! Groups that Apache Kafka left in the log and that are not built: kept, answered for, and replaced where Kafka would.
+//! Tests of streams groups that Apache Kafka wrote to the log. They are preserved, and requests for them behave as in Kafka.
 
 use milena_protocol::Record as _;
 use milena_protocol::messages::group_records::{
@@ -8,7 +8,7 @@ use milena_protocol::messages::group_records::{
 
 use super::*;
 
-/// The keys of a streams group with an epoch and an assignment.
+/// Returns the keys of a streams group with an epoch and an assignment.
 fn streams_keys() -> Vec<Bytes> {
     vec![
         StreamsGroupMetadataKey { group_id: GROUP.into() }.to_key_bytes(),
@@ -25,109 +25,109 @@ fn member_keys() -> Vec<Bytes> {
     ]
 }
 
-/// A coordinator over a log that another broker wrote: an offset of the group, then these records.
+/// Loads a log that another broker wrote: one offset of the group, followed by records with these keys.
 fn loaded(keys: impl IntoIterator<Item = Bytes>) -> World {
-    let mut world = World::new();
-    world.ask(commit(caller(&ByteString::new(), -1), 5));
-    world.log.extend(keys.into_iter().map(|key| (key, Some(Bytes::from_static(b"\0\0opaque")))));
-    world.fail_over();
-    world
+    let mut fixture = World::new();
+    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
+    fixture.log.extend(keys.into_iter().map(|key| (key, Some(Bytes::from_static(b"\0\0opaque")))));
+    fixture.fail_over();
+    fixture
 }
 
-fn listed(world: &mut World) -> Vec<(&'static str, &'static str)> {
-    let Reply::List(listed) = world.ask(Request::List(ListFilter::default())) else { panic!("listed") };
+fn listed(fixture: &mut World) -> Vec<(&'static str, &'static str)> {
+    let Reply::List(listed) = fixture.ask(Request::List(ListFilter::default())) else { panic!("listed") };
     listed.iter().map(|group| (group.group_type, group.state)).collect()
 }
 
-fn refused(world: &mut World) -> ErrorCode {
-    match world.ask(Request::Join(join("a"))) {
-        Reply::Join(Err(refused)) => refused.error,
+fn refused(fixture: &mut World) -> ErrorCode {
+    match fixture.ask(Request::Join(join("a"))) {
+        Reply::Join(Err(rejection)) => rejection.error,
         other => panic!("admitted: {other:?}"),
     }
 }
 
-fn committed(world: &mut World, generation: i32) -> Result<(), ErrorCode> {
-    match world.ask(commit(caller(&ByteString::new(), generation), 6)) {
+fn committed(fixture: &mut World, generation: i32) -> Result<(), ErrorCode> {
+    match fixture.ask(commit(caller(&ByteString::new(), generation), 6)) {
         Reply::Commit(result) => result.map(drop),
         other => panic!("no commit: {other:?}"),
     }
 }
 
-fn deleted(world: &mut World) -> ErrorCode {
-    match world.ask(Request::Delete(vec![GROUP.into()])) {
+fn deleted(fixture: &mut World) -> ErrorCode {
+    match fixture.ask(Request::Delete(vec![GROUP.into()])) {
         Reply::Delete(mut results) => results.remove(0).1,
         other => panic!("not deleted: {other:?}"),
     }
 }
 
-fn offset(world: &mut World) -> Option<Offset> {
-    fetch(world).first().map(|topic| topic.partitions[0].offset)
+fn offset(fixture: &mut World) -> Option<Offset> {
+    fetch(fixture).first().map(|topic| topic.partitions[0].offset)
 }
 
-/// The keys of the last `count` records, all of them tombstones.
-fn tombstones(world: &World, count: usize) -> Vec<Bytes> {
-    let last = &world.log[world.log.len() - count..];
+/// Returns the keys of the last `count` records and asserts that they are tombstones.
+fn tombstones(fixture: &World, count: usize) -> Vec<Bytes> {
+    let last = &fixture.log[fixture.log.len() - count..];
     assert!(last.iter().all(|(_, value)| value.is_none()));
     last.iter().map(|(key, _)| key.clone()).collect()
 }
 
 #[test]
 fn group_of_a_type_that_is_not_built_is_kept_with_its_offsets() {
-    let mut world = loaded(streams_keys());
-    let before = world.log.len();
-    assert_eq!(listed(&mut world), [("streams", "Empty")]);
-    let described = world.ask(Request::Describe(vec![GROUP.into()]));
+    let mut fixture = loaded(streams_keys());
+    let before = fixture.log.len();
+    assert_eq!(listed(&mut fixture), [("streams", "Empty")]);
+    let described = fixture.ask(Request::Describe(vec![GROUP.into()]));
     assert_eq!(described, Reply::Describe(vec![(GROUP.into(), Described::OfAnotherType)]));
-    assert_eq!(offset(&mut world), Some(Offset(5)));
-    assert_eq!(world.heartbeat(&"m".into(), 1), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(world.leave(&"m".into()), ErrorCode::UnknownMemberId);
-    world.pass_ms(world.coordinator.settings.offsets_retention_ms * 2);
-    assert_eq!(world.log.len(), before, "nobody wrote anything");
+    assert_eq!(offset(&mut fixture), Some(Offset(5)));
+    assert_eq!(fixture.heartbeat(&"m".into(), 1), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(fixture.leave(&"m".into()), ErrorCode::UnknownMemberId);
+    fixture.pass_ms(fixture.coordinator.settings.offsets_retention_ms * 2);
+    assert_eq!(fixture.log.len(), before, "no records were written");
 }
 
 #[test]
 fn classic_member_takes_the_place_of_an_empty_group_of_another_type() {
     let mut keys = streams_keys();
-    let mut world = loaded(keys.clone());
-    let before = world.log.len();
-    assert_eq!(refused(&mut world), ErrorCode::MemberIdRequired);
-    let written: Vec<_> = world.log[before..].iter().map(|(key, _)| key.clone()).collect();
+    let mut fixture = loaded(keys.clone());
+    let before = fixture.log.len();
+    assert_eq!(refused(&mut fixture), ErrorCode::MemberIdRequired);
+    let written: Vec<_> = fixture.log[before..].iter().map(|(key, _)| key.clone()).collect();
     keys.reverse();
-    assert_eq!(written[..keys.len()], keys, "removed before the classic group is there");
+    assert_eq!(written[..keys.len()], keys, "the tombstones precede the classic group");
     assert_eq!(written.len(), keys.len() + 1);
-    assert_eq!(listed(&mut world), [("classic", "Empty")]);
-    assert_eq!(offset(&mut world), Some(Offset(5)));
-    world.fail_over();
-    assert_eq!((listed(&mut world), offset(&mut world)), (vec![("classic", "Empty")], Some(Offset(5))));
-    world.stable(&["a"]);
+    assert_eq!(listed(&mut fixture), [("classic", "Empty")]);
+    assert_eq!(offset(&mut fixture), Some(Offset(5)));
+    fixture.fail_over();
+    assert_eq!((listed(&mut fixture), offset(&mut fixture)), (vec![("classic", "Empty")], Some(Offset(5))));
+    fixture.stable(&["a"]);
 }
 
 #[test]
 fn members_of_another_type_keep_classic_members_out_for_as_long_as_they_may_be_alive() {
-    let mut world = loaded(streams_keys().into_iter().chain(member_keys()));
-    let before = world.log.len();
-    assert_eq!(listed(&mut world), [("streams", "Stable")]);
-    assert_eq!(refused(&mut world), ErrorCode::InconsistentGroupProtocol);
-    assert_eq!(committed(&mut world, -1), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(deleted(&mut world), ErrorCode::NonEmptyGroup);
-    assert_eq!(world.log.len(), before);
-    world.pass_ms(settings::FOREIGN_SESSION_MS_MAX);
-    assert_eq!(listed(&mut world), [("streams", "Empty")]);
-    assert_eq!(refused(&mut world), ErrorCode::MemberIdRequired);
-    assert_eq!(listed(&mut world), [("classic", "Empty")]);
+    let mut fixture = loaded(streams_keys().into_iter().chain(member_keys()));
+    let before = fixture.log.len();
+    assert_eq!(listed(&mut fixture), [("streams", "Stable")]);
+    assert_eq!(refused(&mut fixture), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(committed(&mut fixture, -1), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(deleted(&mut fixture), ErrorCode::NonEmptyGroup);
+    assert_eq!(fixture.log.len(), before);
+    fixture.pass_ms(settings::FOREIGN_SESSION_MS_MAX);
+    assert_eq!(listed(&mut fixture), [("streams", "Empty")]);
+    assert_eq!(refused(&mut fixture), ErrorCode::MemberIdRequired);
+    assert_eq!(listed(&mut fixture), [("classic", "Empty")]);
 }
 
 #[test]
 fn empty_group_of_another_type_takes_offsets_and_is_deleted_whole() {
-    let mut world = loaded(streams_keys());
-    assert_eq!(committed(&mut world, -1), Ok(()));
-    assert_eq!(committed(&mut world, 3), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(listed(&mut world), [("streams", "Empty")], "still");
-    assert_eq!(offset(&mut world), Some(Offset(6)));
-    assert_eq!(deleted(&mut world), ErrorCode::None);
+    let mut fixture = loaded(streams_keys());
+    assert_eq!(committed(&mut fixture, -1), Ok(()));
+    assert_eq!(committed(&mut fixture, 3), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(listed(&mut fixture), [("streams", "Empty")], "the group type is unchanged");
+    assert_eq!(offset(&mut fixture), Some(Offset(6)));
+    assert_eq!(deleted(&mut fixture), ErrorCode::None);
     let mut keys = streams_keys();
     keys.reverse();
-    assert_eq!(tombstones(&world, 3)[1..], keys);
-    assert_eq!((listed(&mut world), offset(&mut world)), (vec![], None));
-    assert_eq!(deleted(&mut world), ErrorCode::GroupIdNotFound);
+    assert_eq!(tombstones(&fixture, 3)[1..], keys);
+    assert_eq!((listed(&mut fixture), offset(&mut fixture)), (vec![], None));
+    assert_eq!(deleted(&mut fixture), ErrorCode::GroupIdNotFound);
 }

@@ -1,4 +1,4 @@
-//! Who is in sync: joining, leaving, what the controller answers, and what the high watermark waits for meanwhile.
+//! Tests of ISR expansion and shrinking, the controller's responses, and the high watermark during a pending change.
 
 use milena_protocol::records::{BatchHeader, ControlRecordType};
 
@@ -6,7 +6,7 @@ use super::*;
 
 const TWO: ReplicaRules = ReplicaRules { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
 
-/// Leader 1 of replicas 1, 2 and 3, of which `isr` are in sync, with ten records that all of those have.
+/// Returns leader 1 of replicas 1, 2 and 3 with the given ISR. All ISR members have ten records.
 fn mk_leader_of_three(isr: &[i32]) -> Replica {
     let mut replica = mk_replica(0);
     let isr = isr.iter().copied().map(NodeId).collect::<Vec<_>>();
@@ -42,7 +42,7 @@ fn follower_joins_when_it_has_what_is_committed() {
     assert_eq!(proposal, mk_proposal(&[(1, -1), (2, 2), (3, 3)]));
     assert_eq!(fetch(&mut replica, 3, 11), None, "one change at a time");
     fetch(&mut replica, 2, 15);
-    assert_eq!(replica.high_watermark(), Offset(11), "it counts before the controller has agreed");
+    assert_eq!(replica.high_watermark(), Offset(11), "the new follower counts before the controller responds");
     assert!(!replica.on_isr_answer(&proposal, Ok(mk_answer(1, &[1, 2, 3])), NOW));
     assert_eq!((isr(&replica), replica.high_watermark()), (vec![1, 2, 3], Offset(11)));
 }
@@ -65,12 +65,12 @@ fn who_is_fenced_stopping_or_another_process_does_not_join() {
     for (live, broker_epoch, joins) in cases {
         let mut replica = mk_leader_of_three(&[1]);
         replica.see_brokers(&|_| live, NOW);
-        let told = FollowerFetch { broker_epoch, ..mk_fetch(&replica, 2, 10) };
-        assert_eq!(replica.fetched(&told, NOW).unwrap().is_some(), joins, "{live:?}");
+        let request = FollowerFetch { broker_epoch, ..mk_fetch(&replica, 2, 10) };
+        assert_eq!(replica.fetched(&request, NOW).unwrap().is_some(), joins, "{live:?}");
     }
     let mut replica = mk_leader_of_three(&[1]);
     let silent = FollowerFetch { broker_epoch: -1, ..mk_fetch(&replica, 2, 10) };
-    assert!(replica.fetched(&silent, NOW).unwrap().is_some(), "before version 15 nobody tells");
+    assert!(replica.fetched(&silent, NOW).unwrap().is_some(), "fetches before version 15 have no broker epoch");
     let mut replica = mk_leader_of_three(&[1]);
     replica.see_brokers(&|_| live(3, false), NOW);
     assert_eq!(fetch_at(&mut replica, 2, 10, 0), Err(ErrorCode::NotLeaderOrFollower), "an older process");
@@ -104,7 +104,7 @@ fn follower_that_is_always_one_append_behind_stays() {
         append(&mut replica, &mk_batch(0, 10 * i32::try_from(step).unwrap(), 10)).unwrap();
         let at_ms = step * (LAG_MS_MAX - 1_000);
         fetch_at(&mut replica, 2, step * 10, at_ms).unwrap();
-        assert_eq!(replica.shrink(NOW.plus_ms(at_ms)), None, "it reached the end of the fetch before");
+        assert_eq!(replica.shrink(NOW.plus_ms(at_ms)), None, "the follower reached the log end of its previous fetch");
     }
     fetch_at(&mut replica, 2, 95, 10 * LAG_MS_MAX).unwrap();
     assert!(replica.shrink(NOW.plus_ms(10 * LAG_MS_MAX)).is_some());
@@ -124,7 +124,7 @@ fn high_watermark_stands_still_below_min_isr() {
     replica.apply(batch.header(), Offset(10), NOW);
     assert_eq!(replica.high_watermark(), Offset(10));
     let proposal = fetch(&mut replica, 2, 15).unwrap();
-    assert_eq!(replica.high_watermark(), Offset(10), "what is not agreed does not help");
+    assert_eq!(replica.high_watermark(), Offset(10), "a pending expansion does not count towards min ISR");
     assert!(replica.has_enough_in_sync());
     replica.on_isr_answer(&proposal, Ok(mk_answer(2, &[1, 2])), NOW);
     assert_eq!(replica.high_watermark(), Offset(15));
@@ -134,7 +134,7 @@ fn high_watermark_stands_still_below_min_isr() {
 fn answers_settle_repeat_or_leave_it_to_the_image() {
     use ErrorCode as E;
     let undone = [E::IneligibleReplica, E::OperationNotAttempted];
-    let kept = [E::UnknownTopicId, E::FencedLeaderEpoch, E::InvalidUpdateVersion, E::NewLeaderElected];
+    let awaiting_image = [E::UnknownTopicId, E::FencedLeaderEpoch, E::InvalidUpdateVersion, E::NewLeaderElected];
     let again = [E::RequestTimedOut, E::NotController, E::StaleBrokerEpoch];
     let after = |code| {
         let mut replica = mk_leader_of_three(&[1]);
@@ -143,7 +143,7 @@ fn answers_settle_repeat_or_leave_it_to_the_image() {
         (is_again, replica.pending.is_some())
     };
     assert!(undone.into_iter().all(|code| after(code) == (false, false)));
-    assert!(kept.into_iter().all(|code| after(code) == (false, true)));
+    assert!(awaiting_image.into_iter().all(|code| after(code) == (false, true)));
     assert!(again.into_iter().all(|code| after(code) == (true, true)));
 }
 
@@ -152,7 +152,7 @@ fn answer_that_the_image_overtook_changes_nothing() {
     let mut replica = mk_leader_of_three(&[1]);
     let proposal = fetch(&mut replica, 2, 10).unwrap();
     lead(&mut replica, Leadership { isr: vec![NODE], ..mk_leadership(0, &[1, 2, 3]) });
-    assert!(replica.pending.is_some(), "the same state is no news");
+    assert!(replica.pending.is_some(), "an unchanged image keeps the proposal pending");
     lead(&mut replica, Leadership { isr: vec![NODE], partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) });
     assert!(!replica.on_isr_answer(&proposal, Ok(mk_answer(1, &[1, 2])), NOW));
     assert_eq!(isr(&replica), [1]);
@@ -213,8 +213,8 @@ fn transactions_that_ended_before_a_cut_stay_decided() {
 fn deleted_records_are_gone_when_every_live_follower_says_so() {
     let mut replica = mk_leader_of_three(&[1, 2, 3]);
     let from = |replica: &mut Replica, node, log_start| {
-        let told = FollowerFetch { log_start: Offset(log_start), ..mk_fetch(replica, node, 10) };
-        replica.fetched(&told, NOW).unwrap();
+        let request = FollowerFetch { log_start: Offset(log_start), ..mk_fetch(replica, node, 10) };
+        replica.fetched(&request, NOW).unwrap();
     };
     from(&mut replica, 2, 5);
     assert_eq!(replica.followers_start(), Some(Offset(0)));
@@ -248,9 +248,9 @@ fn leader_that_missed_an_epoch_trusts_no_position_from_before() {
         (replica.high_watermark(), replica.led_since())
     };
     let next = lead_without_three(&mut replica.clone(), 1);
-    assert_eq!(next, (Offset(15), Some(LeaderEpoch(0))), "nobody led in between");
+    assert_eq!(next, (Offset(15), Some(LeaderEpoch(0))), "no other leader in between");
     let missed = lead_without_three(&mut replica, 2);
-    assert_eq!(missed, (Offset(10), Some(LeaderEpoch(2))), "3 led, and 2 cut off what it had not");
+    assert_eq!(missed, (Offset(10), Some(LeaderEpoch(2))), "broker 3 led in between, so broker 2 may have truncated");
     fetch(&mut replica, 2, 15);
     assert_eq!(replica.high_watermark(), Offset(15));
 }

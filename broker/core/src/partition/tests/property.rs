@@ -1,4 +1,4 @@
-//! Random producers against a model that keeps every batch and applies the rules to all of them (KIP-98).
+//! Property test that compares random producers with a model, which stores every batch and applies the sequence rules (KIP-98).
 
 use proptest::prelude::*;
 
@@ -6,18 +6,18 @@ use super::*;
 
 const PRODUCERS: i64 = 2;
 const SILENCE_MS_MAX: i64 = 1_000;
-/// Where a producer begins, so that its sequences run over the largest.
+/// The first sequence of each producer, chosen so that sequences wrap around.
 const BEGIN: i32 = i32::MAX - 9;
 
 #[derive(Debug, Clone)]
 enum Act {
-    /// The batch that follows the last one of the producer, `skip` sequences later.
+    /// The producer's next batch, with its sequence shifted by `skip`.
     Next {
         producer: i64,
         count: usize,
         skip: i32,
     },
-    /// One of the batches before, `back` of them ago, perhaps with a record more.
+    /// A retry of the batch that was sent `back` batches ago, with `more` additional records.
     Again {
         producer: i64,
         back: usize,
@@ -29,7 +29,7 @@ enum Act {
         by: i16,
         base_sequence: i32,
     },
-    /// All but the last `tail` batches come from a snapshot.
+    /// A restart from a snapshot that covers all but the last `tail` batches.
     Restart {
         tail: usize,
     },
@@ -63,7 +63,7 @@ struct Written {
     offset: i64,
     at: Timestamp,
     batch: RecordBatch,
-    /// Its sequences are not known any more, for a restart or an expiry.
+    /// True if the batch is no longer cached, because of a restart or expiry.
     is_forgotten: bool,
 }
 
@@ -78,12 +78,12 @@ impl Written {
 struct Model(Vec<Written>);
 
 impl Model {
-    /// What is known of the producer, oldest first.
+    /// Returns the cached batches of the producer, oldest first.
     fn known(&self, producer: i64) -> Vec<&Written> {
-        self.0.iter().filter(|written| written.producer == producer && !written.is_forgotten).collect()
+        self.0.iter().filter(|logged| logged.producer == producer && !logged.is_forgotten).collect()
     }
 
-    /// The offset of the batch and whether it is there already.
+    /// Returns the expected offset of the batch and whether it is a duplicate.
     fn expected(&self, batch: &BatchHeader, end: i64) -> Result<(i64, bool), ErrorCode> {
         let known = self.known(batch.producer_id.0);
         let Some(last) = known.last() else { return Ok((end, false)) };
@@ -91,11 +91,11 @@ impl Model {
         if epoch < last.epoch {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
-        let of_epoch = known.iter().rev().take_while(|written| written.epoch == epoch);
-        let same = |written: &&&Written| {
-            written.sequence == sequence && written.count == usize::try_from(batch.count).unwrap()
+        let in_epoch = known.iter().rev().take_while(|logged| logged.epoch == epoch);
+        let same = |logged: &&&Written| {
+            logged.sequence == sequence && logged.count == usize::try_from(batch.count).unwrap()
         };
-        if let Some(first) = of_epoch.take(5).filter(same).last() {
+        if let Some(first) = in_epoch.take(5).filter(same).last() {
             return Ok((first.offset, true));
         }
         let due = if epoch > last.epoch { 0 } else { last.after(0) };
@@ -103,18 +103,19 @@ impl Model {
     }
 
     fn forgotten(&self) -> Vec<bool> {
-        self.0.iter().map(|written| written.is_forgotten).collect()
+        self.0.iter().map(|logged| logged.is_forgotten).collect()
     }
 
-    /// A snapshot, made when this was `forgotten`, keeps the last batch of each producer; all of the tail is known again.
+    /// Models a restart. `forgotten` is the state at the time of the snapshot, which keeps only the last batch of each producer.
+    /// All batches after the snapshot are cached again.
     fn restart(&mut self, forgotten: &[bool]) {
-        for (index, written) in self.0.iter_mut().enumerate() {
-            written.is_forgotten = forgotten.get(index).copied().unwrap_or(false);
+        for (index, logged) in self.0.iter_mut().enumerate() {
+            logged.is_forgotten = forgotten.get(index).copied().unwrap_or(false);
         }
         for producer in 0..PRODUCERS {
             let before = &mut self.0[..forgotten.len()];
-            let is_known = |written: &&mut Written| written.producer == producer && !written.is_forgotten;
-            before.iter_mut().filter(is_known).rev().skip(1).for_each(|written| written.is_forgotten = true);
+            let is_known = |logged: &&mut Written| logged.producer == producer && !logged.is_forgotten;
+            before.iter_mut().filter(is_known).rev().skip(1).for_each(|logged| logged.is_forgotten = true);
         }
     }
 
@@ -124,8 +125,8 @@ impl Model {
             if last.is_some_and(|at| now.ms_since(at) >= SILENCE_MS_MAX) {
                 self.0
                     .iter_mut()
-                    .filter(|written| written.producer == producer)
-                    .for_each(|written| written.is_forgotten = true);
+                    .filter(|logged| logged.producer == producer)
+                    .for_each(|logged| logged.is_forgotten = true);
             }
         }
     }
@@ -138,14 +139,14 @@ fn mk_batch_of(producer: i64, epoch: i16, sequence: i32, count: usize) -> Record
 }
 
 fn batch_of(act: &Act, model: &Model) -> Option<RecordBatch> {
-    let last = |producer| model.0.iter().rev().find(|written| written.producer == producer).cloned();
+    let last = |producer| model.0.iter().rev().find(|logged| logged.producer == producer).cloned();
     Some(match *act {
         Act::Next { producer, count, skip } => match last(producer) {
             Some(last) => mk_batch_of(producer, last.epoch, last.after(skip), count),
             None => mk_batch_of(producer, 0, BEGIN, count),
         },
         Act::Again { producer, back, more } => {
-            let again = model.0.iter().rev().filter(|written| written.producer == producer).nth(back)?;
+            let again = model.0.iter().rev().filter(|logged| logged.producer == producer).nth(back)?;
             mk_batch_of(producer, again.epoch, again.sequence, again.count + more)
         }
         Act::Epoch { producer, by, base_sequence } => {
@@ -156,13 +157,13 @@ fn batch_of(act: &Act, model: &Model) -> Option<RecordBatch> {
     })
 }
 
-/// A replica that was rebuilt from a snapshot and the batches after it. A tail counts as seen when it is replayed.
+/// Rebuilds a replica from a snapshot and the batches after it. Replaying a batch counts as activity of its producer.
 fn restarted(replica: &Replica, snapshot: &Producers, tail: &[Written]) -> Replica {
     let mut rebuilt = mk_replica(tail.first().map_or(replica.log_end().0, |first| first.offset));
     snapshot.iter().for_each(|producer| rebuilt.restore(producer));
-    for written in tail {
-        let batch = written.batch.stamped(Offset(written.offset), LeaderEpoch(0));
-        rebuilt.apply(batch.header(), batch.header().base_offset, written.at);
+    for logged in tail {
+        let batch = logged.batch.stamped(Offset(logged.offset), LeaderEpoch(0));
+        rebuilt.apply(batch.header(), batch.header().base_offset, logged.at);
     }
     lead(&mut rebuilt, mk_leadership(0, &[1]));
     rebuilt
@@ -174,7 +175,7 @@ proptest! {
     #[test]
     fn producers_are_answered_as_the_rules_say(acts in prop::collection::vec(act(), 1..80)) {
         let (mut replica, mut model, mut now) = (mk_leader(&[1]), Model::default(), NOW);
-        // What a snapshot taken before each batch would hold.
+        // The snapshot state before each batch.
         let mut snapshots = vec![];
         for act in &acts {
             match *act {
@@ -198,7 +199,7 @@ proptest! {
                     let header = batch.header();
                     let expected = model.expected(header, replica.log_end().0);
                     let before = (replica.producers().clone(), model.forgotten());
-                    let answer = match replica.plan_append(header, CLIENT) {
+                    let result = match replica.plan_append(header, CLIENT) {
                         Ok(AppendPlan::Append { base_offset, .. }) => {
                             replica.apply(header, base_offset, now);
                             Ok((base_offset.0, false))
@@ -206,8 +207,8 @@ proptest! {
                         Ok(AppendPlan::Duplicate(batch)) => Ok((batch.first_offset().0, true)),
                         Err(code) => Err(code),
                     };
-                    prop_assert_eq!(answer, expected, "{:?}", act);
-                    if let Ok((offset, false)) = answer {
+                    prop_assert_eq!(result, expected, "{:?}", act);
+                    if let Ok((offset, false)) = result {
                         snapshots.push(before);
                         model.0.push(Written {
                             producer: header.producer_id.0,

@@ -1,4 +1,4 @@
-//! A quorum in one place: virtual clock, network and disks, all from one seed.
+//! A simulated quorum with a virtual clock, network and disks, all driven by one seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ pub(super) struct Node {
     persisted: ElectionState,
     bootstrap: VoterSet,
     pub(super) is_up: bool,
-    /// Counts the lives of the process: answers to a former life are lost.
+    /// Counts the starts and crashes of the process. Responses to an earlier incarnation are dropped.
     life: u64,
     pub(super) has_new_log: bool,
     waiting: BTreeMap<Ticket, (i32, u64, RequestId)>,
@@ -65,7 +65,7 @@ enum Event {
     Answer { to: i32, life: u64, id: RequestId, answer: Result<PeerAnswer, Lost> },
 }
 
-/// What was seen to happen.
+/// Counts of the events that occurred.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Counters {
     pub(super) elections: u64,
@@ -87,12 +87,12 @@ pub(super) struct Cluster {
     sequence: u64,
     tickets: u64,
     random: u64,
-    /// Nobody hears what these say to those.
+    /// The `(from, to)` links on which all messages are dropped.
     cut: BTreeSet<(i32, i32)>,
     leaders: BTreeMap<LeaderEpoch, i32>,
     committed: Vec<Entry>,
     pub(super) counters: Counters,
-    /// Of a hundred messages.
+    /// The percentage of messages that are dropped.
     pub(super) lost_percent: u64,
     pub(super) vote_is_forgotten: bool,
 }
@@ -160,17 +160,17 @@ impl Cluster {
         node.life += 1;
         let waiting = std::mem::take(&mut node.waiting);
         self.counters.crashes += 1;
-        for (from, life, request) in waiting.into_values() {
-            self.deliver(5, Event::Answer { to: from, life, id: request, answer: Err(Lost::Closed) });
+        for (from, incarnation, request) in waiting.into_values() {
+            self.deliver(5, Event::Answer { to: from, life: incarnation, id: request, answer: Err(Lost::Closed) });
         }
     }
 
-    /// Whether a quorum has another log of everything, whichever node loses its own: one disk at a time, of three voters.
+    /// Returns true if any one node can lose its disk safely: no other log is recovering, and there are at least three voters.
     pub(super) fn survives_a_loss(&self) -> bool {
         self.nodes.values().all(|node| !node.has_new_log && node.raft.voters().voters.len() >= 3)
     }
 
-    /// A node that is down loses its disk.
+    /// Erases the disk of a stopped node.
     pub(super) fn wipe(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
         (node.log, node.persisted, node.has_new_log) = (MemoryLog::default(), ElectionState::default(), true);
@@ -197,7 +197,7 @@ impl Cluster {
         self.nodes.iter().filter_map(leads).max().map(|(_, id)| id)
     }
 
-    /// The leader appends a record.
+    /// Appends a record on the leader.
     pub(super) fn append(&mut self, value: u32) {
         let Some(id) = self.leader() else { return };
         let node = self.nodes.get_mut(&id).unwrap();
@@ -205,7 +205,7 @@ impl Cluster {
         self.flushed(id);
     }
 
-    /// Keeps only a snapshot of what is committed.
+    /// Replaces the committed part of the log with a snapshot.
     pub(super) fn compact(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
         let committed = usize::try_from(node.raft.committed().0).unwrap();
@@ -219,8 +219,8 @@ impl Cluster {
 
     pub(super) fn ask(&mut self, id: i32, request: PeerRequest) {
         self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        self.step(id, Input::Request { ticket, request });
+        let call_id = Ticket(self.tickets);
+        self.step(id, Input::Request { ticket: call_id, request });
     }
 
     pub(super) fn step(&mut self, id: i32, input: Input) {
@@ -245,11 +245,11 @@ impl Cluster {
             Output::Send { id: request_id, to, request } => {
                 self.send(id, i32::from(to.port), request_id, request)
             }
-            Output::Answer { ticket, answer } => {
-                let answer = self.fill(id, answer);
-                if let Some((from, life, request)) = self.nodes.get_mut(&id).unwrap().waiting.remove(&ticket)
+            Output::Answer { ticket: call_id, answer: response } => {
+                let response = self.fill(id, response);
+                if let Some((from, incarnation, request)) = self.nodes.get_mut(&id).unwrap().waiting.remove(&call_id)
                 {
-                    self.reply(id, (from, life, request), answer);
+                    self.reply(id, (from, incarnation, request), response);
                 }
             }
             Output::Lead { epoch, .. } => {
@@ -288,50 +288,50 @@ impl Cluster {
     }
 
     fn send(&mut self, from: i32, to: i32, id: RequestId, request: PeerRequest) {
-        let life = self.nodes[&from].life;
+        let incarnation = self.nodes[&from].life;
         let is_lost = self.random(100) < self.lost_percent || self.cut.contains(&(from, to));
         if is_lost {
             self.counters.lost += 1;
-            return self.deliver(2000, Event::Answer { to: from, life, id, answer: Err(Lost::TimedOut) });
+            return self.deliver(2000, Event::Answer { to: from, life: incarnation, id, answer: Err(Lost::TimedOut) });
         }
         if !self.nodes.get(&to).is_some_and(|node| node.is_up) {
             self.counters.refused += 1;
-            return self.deliver(1, Event::Answer { to: from, life, id, answer: Err(Lost::Closed) });
+            return self.deliver(1, Event::Answer { to: from, life: incarnation, id, answer: Err(Lost::Closed) });
         }
         let delay = 1 + i64::try_from(self.random(20)).unwrap();
-        self.deliver(delay, Event::Request { to, from, life, id, request });
+        self.deliver(delay, Event::Request { to, from, life: incarnation, id, request });
     }
 
-    fn reply(&mut self, from: i32, (to, life, id): (i32, u64, RequestId), answer: PeerAnswer) {
+    fn reply(&mut self, from: i32, (to, incarnation, id): (i32, u64, RequestId), response: PeerAnswer) {
         let is_lost = self.random(100) < self.lost_percent || self.cut.contains(&(from, to));
         if is_lost {
             self.counters.lost += 1;
-            return self.deliver(2000, Event::Answer { to, life, id, answer: Err(Lost::TimedOut) });
+            return self.deliver(2000, Event::Answer { to, life: incarnation, id, answer: Err(Lost::TimedOut) });
         }
         let delay = 1 + i64::try_from(self.random(20)).unwrap();
-        self.deliver(delay, Event::Answer { to, life, id, answer: Ok(answer) });
+        self.deliver(delay, Event::Answer { to, life: incarnation, id, answer: Ok(response) });
     }
 
-    /// The indexes of the entries stand for their bytes: all nodes share one memory.
-    fn fill(&self, id: i32, answer: PeerAnswer) -> PeerAnswer {
+    /// Fills in the records or snapshot bytes of a leader's response, as the server would.
+    fn fill(&self, id: i32, response: PeerAnswer) -> PeerAnswer {
         let log = &self.nodes[&id].log;
-        match answer {
-            PeerAnswer::Fetch { answer, high_watermark, content: FetchContent::ReadFrom(from) } => {
+        match response {
+            PeerAnswer::Fetch { answer: response, high_watermark, content: FetchContent::ReadFrom(from) } => {
                 let from = usize::try_from(from.0).unwrap().min(log.entries.len());
                 let content = FetchContent::Records(encode(&log.entries[from..]));
-                PeerAnswer::Fetch { answer, high_watermark, content }
+                PeerAnswer::Fetch { answer: response, high_watermark, content }
             }
-            PeerAnswer::Snapshot(answer, Some(mut chunk)) => {
+            PeerAnswer::Snapshot(response, Some(mut chunk)) => {
                 if log.latest_snapshot() != Some(chunk.id) {
-                    return PeerAnswer::Snapshot(answer, None);
+                    return PeerAnswer::Snapshot(response, None);
                 }
                 let all = encode(&log.entries[..log.start]);
                 let position = usize::try_from(chunk.position).unwrap();
                 chunk.size = all.len() as u64;
                 chunk.bytes = all.slice(position..all.len().min(position + 64));
-                PeerAnswer::Snapshot(answer, Some(chunk))
+                PeerAnswer::Snapshot(response, Some(chunk))
             }
-            answer => answer,
+            response => response,
         }
     }
 
@@ -372,9 +372,9 @@ impl Cluster {
     fn committed(&mut self, id: i32, offset: Offset) {
         let length = usize::try_from(offset.0).unwrap();
         let log = &self.nodes[&id].log.entries;
-        assert!(length <= log.len(), "{id} commits what it does not have");
+        assert!(length <= log.len(), "{id} commits records that it does not have");
         let common = length.min(self.committed.len());
-        assert_eq!(log[..common], self.committed[..common], "{id} commits another history");
+        assert_eq!(log[..common], self.committed[..common], "{id} commits a different history");
         if length > self.committed.len() {
             self.committed = log[..length].to_vec();
             self.counters.commits += 1;
@@ -400,7 +400,7 @@ impl Cluster {
             + &format!("{:?} {:?}", self.now, self.committed.len())
     }
 
-    /// Does what comes next, if that is before `until`.
+    /// Processes the next message or timer if it is due by `until`. Returns false if there is none.
     pub(super) fn next(&mut self, until: Timestamp) -> bool {
         let message = self.network.keys().next().map(|(at, _)| *at);
         let deadline =
@@ -423,18 +423,18 @@ impl Cluster {
 
     fn receive(&mut self, event: Event) {
         match event {
-            Event::Request { to, from, life, id, request } => {
+            Event::Request { to, from, life: incarnation, id, request } => {
                 if !self.nodes[&to].is_up {
-                    return self.deliver(1, Event::Answer { to: from, life, id, answer: Err(Lost::Closed) });
+                    return self.deliver(1, Event::Answer { to: from, life: incarnation, id, answer: Err(Lost::Closed) });
                 }
                 self.tickets += 1;
-                let ticket = Ticket(self.tickets);
-                self.nodes.get_mut(&to).unwrap().waiting.insert(ticket, (from, life, id));
-                self.step(to, Input::Request { ticket, request });
+                let call_id = Ticket(self.tickets);
+                self.nodes.get_mut(&to).unwrap().waiting.insert(call_id, (from, incarnation, id));
+                self.step(to, Input::Request { ticket: call_id, request });
             }
-            Event::Answer { to, life, id, answer } => {
-                if self.nodes[&to].life == life {
-                    self.step(to, Input::Answered { id, answer });
+            Event::Answer { to, life: incarnation, id, answer: response } => {
+                if self.nodes[&to].life == incarnation {
+                    self.step(to, Input::Answered { id, answer: response });
                 }
             }
         }
@@ -446,10 +446,10 @@ impl Cluster {
         self.now = until;
     }
 
-    /// Runs until `is_so`, at most `ms`.
-    pub(super) fn run_until(&mut self, ms: i64, is_so: impl Fn(&Self) -> bool) -> bool {
+    /// Runs until the condition holds, for at most `ms`. Returns whether it holds.
+    pub(super) fn run_until(&mut self, ms: i64, condition: impl Fn(&Self) -> bool) -> bool {
         let until = self.now.plus_ms(ms);
-        while !is_so(self) {
+        while !condition(self) {
             if !self.next(until) {
                 return false;
             }

@@ -1,4 +1,4 @@
-//! A log in memory whose bytes are lines of text.
+//! An in-memory log whose records are encoded as lines of text.
 
 use bytes::Bytes;
 use milena_protocol::{LeaderEpoch, Offset};
@@ -6,7 +6,7 @@ use milena_protocol::{LeaderEpoch, Offset};
 use super::cluster::voters;
 use crate::raft::{LogEnd, LogView, VoterSet};
 
-/// A record: its epoch, and the voters if it names them.
+/// A record with its epoch and, for a voters record, the voter set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) epoch: LeaderEpoch,
@@ -19,7 +19,7 @@ pub(super) struct Entry {
 pub(super) struct MemoryLog {
     pub(super) entries: Vec<Entry>,
     pub(super) start: usize,
-    /// What is here of a snapshot that is being fetched.
+    /// The received part of a snapshot that is being fetched.
     pub(super) partial: Vec<u8>,
 }
 
@@ -57,7 +57,7 @@ impl LogView for MemoryLog {
     }
 }
 
-/// The bytes of a leader's batches, in this world.
+/// Encodes entries as the test's replacement for record batches.
 pub(super) fn encode(entries: &[Entry]) -> Bytes {
     let ids = |set: &VoterSet| set.keys().map(|key| key.id.0.to_string()).collect::<Vec<_>>().join(",");
     let line = |entry: &Entry| {

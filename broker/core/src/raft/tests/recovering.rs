@@ -1,8 +1,8 @@
-//! Voters that lost their log: they neither elect nor become a leader that lacks committed records.
+//! Tests that a voter that lost its log neither elects nor becomes a leader that lacks committed records.
 
 use super::*;
 
-/// Three voters; 2 lacks the last committed record, and 3 has lost its disk. All are down.
+/// Returns three stopped voters. Voter 2 lacks the last committed record, and voter 3 has lost its disk.
 fn mk_forgetful() -> Cluster {
     let mut cluster = Cluster::new(&[1, 2, 3], &[], 9);
     [1, 3].into_iter().for_each(|id| cluster.start(id));
@@ -28,7 +28,7 @@ fn voter_without_its_log_waits_for_one_that_has_all() {
     cluster.start(1);
     assert!(cluster.run_until(10_000, |cluster| cluster.leader() == Some(1)));
     cluster.run_for(3_000);
-    assert!(!cluster.nodes[&3].has_new_log, "it has everything again, and votes");
+    assert!(!cluster.nodes[&3].has_new_log, "voter 3 has caught up and votes again");
     cluster.crash(1);
     assert!(cluster.run_until(10_000, |cluster| cluster.leader().is_some()));
 }

@@ -1,6 +1,6 @@
-//! Decompresses a zstd block: at once where the buffer holds all of it, else a buffer at a time. The latter needs a window
-//! of its own, 2 MiB for what most producers send, and a copy out of it. A context costs more to make than a small batch
-//! to decompress, so each thread keeps the last one, unless a block made it large.
+//! Decompresses a zstd block: in one call if the result fits into the buffer, otherwise as a stream. Streaming needs a separate
+//! window (2 MiB for most producers) and an extra copy out of it. Creating a context costs more than decompressing a small batch,
+//! so each thread caches its last context unless that has grown large.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};
@@ -10,7 +10,7 @@ use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name}
 
 /// Decompressed bytes held at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// A context above this size is not kept.
+/// A context above this size is not cached.
 const KEPT_CONTEXT_BYTES_MAX: usize = 512 * 1024;
 
 thread_local! {
@@ -27,44 +27,44 @@ pub(super) struct ZstdReader {
     /// Present until the reader is dropped.
     working: Option<Box<Working>>,
     block: Bytes,
-    /// Compressed bytes taken.
+    /// Compressed bytes read so far.
     taken: usize,
     /// Decompressed bytes in the buffer, and how many of them were consumed.
     filled: usize,
     consumed: usize,
-    /// A frame was begun and has not ended, or none was begun yet.
+    /// True before the first frame and inside an unfinished frame.
     is_open: bool,
 }
 
 impl ZstdReader {
     pub(super) fn new(block: Bytes) -> io::Result<Self> {
-        let kept = KEPT.with(Cell::take);
-        let working = match kept {
-            Some(working) => working,
+        let cached = KEPT.with(Cell::take);
+        let workspace = match cached {
+            Some(workspace) => workspace,
             None => {
                 let context = DCtx::try_create().ok_or(io::ErrorKind::OutOfMemory)?;
                 Box::new(Working { context, buffer: vec![0; BUFFER_BYTES] })
             }
         };
-        Ok(Self { working: Some(working), block, taken: 0, filled: 0, consumed: 0, is_open: true })
+        Ok(Self { working: Some(workspace), block, taken: 0, filled: 0, consumed: 0, is_open: true })
     }
 
-    /// Fills the empty buffer, as far as the block goes.
+    /// Refills the empty buffer with the next decompressed bytes.
     fn refill(&mut self) -> io::Result<()> {
-        let Some(working) = &mut self.working else { return Ok(()) };
+        let Some(workspace) = &mut self.working else { return Ok(()) };
         (self.filled, self.consumed) = (0, 0);
         if self.taken == 0 && (1..=BUFFER_BYTES).contains(&self.block.len()) {
-            // What fails is larger than the buffer, or broken: the slower way tells which.
-            if let Ok(filled) = working.context.decompress(&mut working.buffer[..], &self.block) {
+            // If this fails, the block is either too large for the buffer or corrupt. Streaming distinguishes the two.
+            if let Ok(filled) = workspace.context.decompress(&mut workspace.buffer[..], &self.block) {
                 (self.filled, self.taken, self.is_open) = (filled, self.block.len(), false);
                 return Ok(());
             }
-            working.context.reset(ResetDirective::SessionOnly).map_err(broken)?;
+            workspace.context.reset(ResetDirective::SessionOnly).map_err(broken)?;
         }
         while self.filled == 0 && (self.taken < self.block.len() || self.is_open) {
-            let mut output = OutBuffer::around(&mut working.buffer[..]);
+            let mut output = OutBuffer::around(&mut workspace.buffer[..]);
             let mut input = InBuffer::around(&self.block[self.taken..]);
-            let hint = working.context.decompress_stream(&mut output, &mut input).map_err(broken)?;
+            let hint = workspace.context.decompress_stream(&mut output, &mut input).map_err(broken)?;
             let (filled, taken) = (output.pos(), input.pos());
             if filled == 0 && taken == 0 && hint != 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "incomplete frame"));
@@ -86,7 +86,7 @@ impl BufRead for ZstdReader {
         if self.consumed == self.filled {
             self.refill()?;
         }
-        let buffer = self.working.as_ref().map_or(&[][..], |working| &working.buffer[..]);
+        let buffer = self.working.as_ref().map_or(&[][..], |workspace| &workspace.buffer[..]);
         Ok(&buffer[self.consumed..self.filled])
     }
 
@@ -105,11 +105,11 @@ impl Read for ZstdReader {
 
 impl Drop for ZstdReader {
     fn drop(&mut self) {
-        let Some(mut working) = self.working.take() else { return };
-        let is_clean = working.context.reset(ResetDirective::SessionOnly).is_ok();
-        if is_clean && working.context.sizeof() <= KEPT_CONTEXT_BYTES_MAX {
-            // A thread that is ending has no place left to keep it.
-            let _ = KEPT.try_with(|kept| kept.set(Some(working)));
+        let Some(mut workspace) = self.working.take() else { return };
+        let is_clean = workspace.context.reset(ResetDirective::SessionOnly).is_ok();
+        if is_clean && workspace.context.sizeof() <= KEPT_CONTEXT_BYTES_MAX {
+            // This fails if the thread is exiting and its thread-locals are already destroyed.
+            let _ = KEPT.try_with(|cached| cached.set(Some(workspace)));
         }
     }
 }

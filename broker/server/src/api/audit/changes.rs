@@ -1,4 +1,4 @@
-//! Which requests change the cluster, and what they are about.
+//! Audit lines for requests that change the cluster. Lists these requests and extracts the resources that they affect.
 
 use std::any::Any;
 
@@ -11,14 +11,15 @@ use super::{Line, names};
 use crate::logging::AuditLog;
 use crate::request::RequestContext;
 
-/// Resources that a line names; of further ones it has the number.
+/// Maximum number of resources in one line. Further resources are only counted.
 const RESOURCES_MAX: usize = 100;
-/// Characters of a resource. Clients choose them, and a line that is too long for the output would be lost.
+/// Maximum length of a resource name in characters. Clients choose the names, and a line that is too long for the output would be
+/// lost.
 const RESOURCE_CHARS_MAX: usize = 1000;
-/// The resource of requests that are about no part of the cluster.
+/// The resource name for requests that apply to the whole cluster.
 const CLUSTER: &str = "Cluster:kafka-cluster";
 
-/// A request that changes the cluster, until it is answered.
+/// The audit data of a request that changes the cluster, kept until the response is ready.
 pub(crate) struct Changes {
     log: AuditLog,
     context: RequestContext,
@@ -27,7 +28,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Writes the line about the request and the errors in its answer.
+    /// Writes the audit line with the request and the errors in its response.
     pub(crate) fn answered(self, errors: impl Iterator<Item = i16>) {
         let principal = self.context.principal.to_string();
         let line = Line::new("change", &principal, &self.context);
@@ -37,7 +38,7 @@ impl Changes {
 }
 
 impl AuditLog {
-    /// Looks at a request of a client; `None` where there is nothing to write about it.
+    /// Starts to audit a client request. Returns `None` if the request needs no audit line.
     pub(crate) fn changes(
         &self,
         context: &RequestContext,
@@ -52,7 +53,7 @@ impl AuditLog {
     }
 }
 
-/// Names as many resources as a line may, and as much of each.
+/// Limits the number of resources and the length of each name, so that they fit in one line.
 fn cut(mut resources: Vec<String>) -> Vec<String> {
     let rest = resources.len().saturating_sub(RESOURCES_MAX);
     resources.truncate(RESOURCES_MAX);
@@ -69,7 +70,7 @@ fn cut(mut resources: Vec<String>) -> Vec<String> {
 
 macro_rules! changing {
     ($($request:ty: $resources:expr;)*) => {
-        /// What a request is about; `None` for one that changes nothing.
+        /// Returns the resources that a request changes, or `None` if this type of request is not audited.
         fn resources(request: &dyn Any) -> Option<Vec<String>> {
             $(if let Some(request) = request.downcast_ref::<$request>() {
                 let resources: fn(&$request) -> Vec<String> = $resources;
@@ -156,7 +157,7 @@ fn topics<'a>(names: impl Iterator<Item = &'a ByteString>) -> Vec<String> {
     names.map(|name| format!("Topic:{name}")).collect()
 }
 
-/// A resource and the keys of its configuration. Their values may be secret.
+/// Formats a resource and its configuration keys. The values are omitted because they may be secret.
 fn config<'a>((kind, name): (i8, &str), keys: impl Iterator<Item = &'a ByteString>) -> String {
     let kind = ResourceType::from_code(kind).map_or(CLUSTER.to_owned(), |kind| format!("{kind:?}:{name}"));
     let keys: Vec<&str> = keys.map(|key| &**key).collect();
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
     use crate::api::dispatch;
 
-    /// Names of requests that change something begin so.
+    /// Name prefixes of the requests that change state.
     const VERBS: [&str; 12] = [
         "Add",
         "Alter",
@@ -183,7 +184,7 @@ mod tests {
         "Update",
         "Offset",
     ];
-    /// These do, too, and change no more than a producer, a member or a node does all the time.
+    /// Requests that have such a prefix but are routine traffic of producers, group members or nodes.
     const ROUTINE: [&str; 6] = [
         "AddOffsetsToTxn",
         "AddPartitionsToTxn",
@@ -197,8 +198,8 @@ mod tests {
     fn every_request_that_changes_the_cluster_is_audited() {
         for api in dispatch::advertised() {
             let is_verb = VERBS.iter().any(|verb| api.name.starts_with(verb)) && !ROUTINE.contains(&api.name);
-            let is_of_nodes = ["UpdateRaftVoter", "DeleteShareGroupState"].contains(&api.name);
-            assert_eq!(CHANGING.contains(&api.key), is_verb && !is_of_nodes, "{}", api.name);
+            let is_inter_node = ["UpdateRaftVoter", "DeleteShareGroupState"].contains(&api.name);
+            assert_eq!(CHANGING.contains(&api.key), is_verb && !is_inter_node, "{}", api.name);
         }
     }
 
@@ -206,8 +207,8 @@ mod tests {
     fn long_lists_and_names_are_cut() {
         let topics = (0..RESOURCES_MAX + 3).map(|_| "é".repeat(RESOURCE_CHARS_MAX).into());
         let request = DeleteTopicsRequest { topic_names: topics.collect(), ..Default::default() };
-        let cut = cut(resources(&request).unwrap());
-        assert_eq!((cut.len(), cut.last().unwrap().as_str()), (RESOURCES_MAX + 1, "3 more"));
-        assert_eq!(cut[0].chars().count(), RESOURCE_CHARS_MAX);
+        let truncated = cut(resources(&request).unwrap());
+        assert_eq!((truncated.len(), truncated.last().unwrap().as_str()), (RESOURCES_MAX + 1, "3 more"));
+        assert_eq!(truncated[0].chars().count(), RESOURCE_CHARS_MAX);
     }
 }

@@ -1,4 +1,4 @@
-//! Requests about the cluster, its nodes and its metadata.
+//! Authorization of requests about the cluster, its nodes and its metadata.
 
 use milena_core::acl::{CLUSTER, Kind, Operation};
 use milena_protocol::messages::alter_client_quotas::{ResponseEntityData, ResponseEntryData};
@@ -13,7 +13,7 @@ use milena_protocol::messages::{self, *};
 
 use super::{Access, CLUSTER_REFUSED, Guard, Guarded, message};
 
-/// Requests that anybody may send.
+/// Implements `Guard` for requests that need no permission.
 macro_rules! open {
     ($($request:ident),*) => {
         $(impl Guard for messages::$request {
@@ -24,7 +24,8 @@ macro_rules! open {
     };
 }
 
-/// Requests that need one operation on the cluster, and are refused by a code for the whole answer. Some have words for it.
+/// Implements `Guard` for requests that need one operation on the cluster and are rejected with a top-level error code. Some
+/// responses also have an error message.
 macro_rules! whole {
     ($($operation:ident $($message:ident)?: $($request:ident),*;)*) => {
         $(whole! { @each $operation [$($message)?] $($request)* })*
@@ -70,9 +71,9 @@ impl Guard for DescribeClusterRequest {
                 ..Default::default()
             });
         }
-        let (is_asked, access) = (self.include_cluster_authorized_operations, access.clone());
+        let (is_requested, access) = (self.include_cluster_authorized_operations, access.clone());
         Guarded::then(move |response: &mut DescribeClusterResponse| {
-            if is_asked {
+            if is_requested {
                 let all = response.cluster_authorized_operations;
                 response.cluster_authorized_operations =
                     match access.sees(Operation::Describe, Kind::Cluster, &CLUSTER) {
@@ -89,7 +90,7 @@ impl Guard for DescribeLogDirsRequest {
         if access.may_cluster(Operation::Describe) {
             return Guarded::Go(None);
         }
-        // Versions before 3 have no code of the whole.
+        // Versions before 3 have no top-level error code.
         let result = DescribeLogDirsResult { error_code: CLUSTER_REFUSED, ..Default::default() };
         let results = if access.version < 3 { vec![result] } else { Vec::new() };
         Guarded::Refused(DescribeLogDirsResponse {
@@ -121,20 +122,20 @@ impl Guard for AlterReplicaLogDirsRequest {
     }
 }
 
-/// Version 0 has no code of the whole.
+/// Version 0 has no top-level error code.
 impl Guard for ElectLeadersRequest {
     fn guard(&mut self, access: &Access) -> Guarded<ElectLeadersResponse> {
         if access.may_cluster(Operation::Alter) {
             return Guarded::Go(None);
         }
-        let refuse = |index: &i32| elect_leaders::PartitionResult {
+        let reject = |index: &i32| elect_leaders::PartitionResult {
             partition_id: *index,
             error_code: CLUSTER_REFUSED,
             error_message: message(CLUSTER_REFUSED),
         };
         let results = self.topic_partitions.iter().flatten().map(|it| elect_leaders::ReplicaElectionResult {
             topic: it.topic.clone(),
-            partition_result: it.partitions.iter().map(refuse).collect(),
+            partition_result: it.partitions.iter().map(reject).collect(),
         });
         Guarded::Refused(ElectLeadersResponse {
             error_code: CLUSTER_REFUSED,

@@ -1,4 +1,5 @@
-//! Requests about configurations: of topics, of groups, and of everything else by the cluster.
+//! Authorization of configuration requests. Topic and group configs use the ACLs of the topic or group. All other configs use the
+//! cluster ACLs.
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
@@ -7,14 +8,14 @@ use milena_protocol::messages::{alter_configs, describe_configs, incremental_alt
 
 use super::{Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused};
 
-/// The code of a refusal, if it is one.
+/// Returns the authorization error code if the operation on the resource is denied.
 fn refusal(access: &Access, operation: Operation, (kind, name): (i8, &ByteString)) -> Option<i16> {
-    let (may, code) = match ResourceType::from_code(kind) {
+    let (is_allowed, code) = match ResourceType::from_code(kind) {
         Some(ResourceType::Topic) => (access.may_topic(operation, name), TOPIC_REFUSED),
         Some(ResourceType::Group) => (access.may_group(operation, name), GROUP_REFUSED),
         _ => (access.may_cluster(operation), CLUSTER_REFUSED),
     };
-    (!may).then_some(code)
+    (!is_allowed).then_some(code)
 }
 
 impl Guard for describe_configs::DescribeConfigsRequest {

@@ -1,4 +1,4 @@
-//! Requests about groups: membership, offsets, their descriptions.
+//! Authorization of group requests: membership, offsets and descriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use super::{
     refused, rejected,
 };
 
-/// Requests of members, which read for the group.
+/// Implements `Guard` for requests of group members, which need the Read permission on the group.
 macro_rules! of_members {
     ($($request:ident -> $response:ident { $($field:ident: $value:expr),* };)*) => {
         $(impl Guard for $request {
@@ -47,11 +47,11 @@ of_members! {
 
 impl Guard for FindCoordinatorRequest {
     fn guard(&mut self, access: &Access) -> Guarded<FindCoordinatorResponse> {
-        /// The numbers of what is looked for.
+        /// Values of the `key_type` field.
         const TRANSACTION: i8 = 1;
         const SHARE: i8 = 2;
         let key_type = self.key_type;
-        let may = |key: &ByteString| match key_type {
+        let is_allowed = |key: &ByteString| match key_type {
             TRANSACTION => access.may_transaction(Operation::Describe, key),
             SHARE => access.may_cluster(Operation::ClusterAction),
             _ => access.may_group(Operation::Describe, key),
@@ -62,7 +62,7 @@ impl Guard for FindCoordinatorRequest {
             _ => GROUP_REFUSED,
         };
         if access.version < 4 {
-            return match may(&self.key) {
+            return match is_allowed(&self.key) {
                 true => Guarded::Go(None),
                 false => Guarded::Refused(FindCoordinatorResponse {
                     error_code,
@@ -73,8 +73,8 @@ impl Guard for FindCoordinatorRequest {
                 }),
             };
         }
-        let refused = refused(&mut self.coordinator_keys, may);
-        let coordinators = refused.into_iter().map(move |key| Coordinator {
+        let denied = refused(&mut self.coordinator_keys, is_allowed);
+        let coordinators = denied.into_iter().map(move |key| Coordinator {
             key,
             error_code,
             error_message: message(error_code),
@@ -90,10 +90,10 @@ impl Guard for FindCoordinatorRequest {
 
 impl Guard for DescribeGroupsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DescribeGroupsResponse> {
-        let refused = refused(&mut self.groups, |group| access.may_group(Operation::Describe, group));
-        let (is_asked, access) = (self.include_authorized_operations, access.clone());
+        let denied = refused(&mut self.groups, |group| access.may_group(Operation::Describe, group));
+        let (is_requested, access) = (self.include_authorized_operations, access.clone());
         Guarded::then(move |response: &mut DescribeGroupsResponse| {
-            for group in response.groups.iter_mut().filter(|_| is_asked) {
+            for group in response.groups.iter_mut().filter(|_| is_requested) {
                 group.authorized_operations =
                     access.allowed(group.authorized_operations, Kind::Group, &group.group_id);
             }
@@ -103,16 +103,16 @@ impl Guard for DescribeGroupsRequest {
                 group_id,
                 ..Default::default()
             };
-            response.groups.extend(refused.into_iter().map(described));
+            response.groups.extend(denied.into_iter().map(described));
         })
     }
 }
 
 impl Guard for DeleteGroupsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DeleteGroupsResponse> {
-        let refused = refused(&mut self.groups_names, |group| access.may_group(Operation::Delete, group));
+        let denied = refused(&mut self.groups_names, |group| access.may_group(Operation::Delete, group));
         let results =
-            refused.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code: GROUP_REFUSED });
+            denied.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code: GROUP_REFUSED });
         Guarded::then(|response: &mut DeleteGroupsResponse| response.results.extend(results))
     }
 }
@@ -131,7 +131,7 @@ impl Guard for ListGroupsRequest {
 
 impl Guard for OffsetCommitRequest {
     fn guard(&mut self, access: &Access) -> Guarded<OffsetCommitResponse> {
-        let answer = |topic: offset_commit::OffsetCommitRequestTopic, error_code| OffsetCommitResponseTopic {
+        let to_response = |topic: offset_commit::OffsetCommitRequestTopic, error_code| OffsetCommitResponseTopic {
             name: topic.name,
             topic_id: topic.topic_id,
             partitions: topic
@@ -142,14 +142,14 @@ impl Guard for OffsetCommitRequest {
         };
         if !access.may_group(Operation::Read, &self.group_id) {
             let topics = std::mem::take(&mut self.topics).into_iter();
-            let topics = topics.map(|topic| answer(topic, GROUP_REFUSED)).collect();
+            let topics = topics.map(|topic| to_response(topic, GROUP_REFUSED)).collect();
             return Guarded::Refused(OffsetCommitResponse { topics, ..Default::default() });
         }
-        let refused = rejected(&mut self.topics, |topic| {
+        let denied = rejected(&mut self.topics, |topic| {
             access.check_topic(Operation::Read, &topic.name, topic.topic_id)
         });
         Guarded::then(move |response: &mut OffsetCommitResponse| {
-            response.topics.extend(refused.into_iter().map(|(topic, code)| answer(topic, code)));
+            response.topics.extend(denied.into_iter().map(|(topic, code)| to_response(topic, code)));
         })
     }
 }
@@ -162,8 +162,8 @@ impl Guard for OffsetDeleteRequest {
                 ..Default::default()
             });
         }
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
-        let topics = refused.into_iter().map(|topic| OffsetDeleteResponseTopic {
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
+        let topics = denied.into_iter().map(|topic| OffsetDeleteResponseTopic {
             name: topic.name,
             partitions: topic
                 .partitions
@@ -189,7 +189,7 @@ impl Guard for OffsetFetchRequest {
 }
 
 fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
-    let refuse = |error_code| {
+    let reject = |error_code| {
         move |partition_index: &i32| OffsetFetchResponsePartition {
             partition_index: *partition_index,
             committed_offset: -1,
@@ -199,11 +199,11 @@ fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Offse
         }
     };
     if !access.may_group(Operation::Describe, &request.group_id) {
-        // Versions before 2 have no code of the whole.
+        // Versions before 2 have no top-level error code.
         let topics = request.topics.take().into_iter().flatten().filter(|_| access.version < 2);
         let topics = topics.map(|topic| OffsetFetchResponseTopic {
             name: topic.name,
-            partitions: topic.partition_indexes.iter().map(refuse(GROUP_REFUSED)).collect(),
+            partitions: topic.partition_indexes.iter().map(reject(GROUP_REFUSED)).collect(),
         });
         let topics = topics.collect();
         return Guarded::Refused(OffsetFetchResponse {
@@ -218,21 +218,21 @@ fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Offse
             response.topics.retain(|topic| access.sees(Operation::Describe, Kind::Topic, &topic.name));
         });
     };
-    let refused = refused(topics, |topic| access.may_topic(Operation::Describe, &topic.name));
+    let denied = refused(topics, |topic| access.may_topic(Operation::Describe, &topic.name));
     Guarded::then(move |response: &mut OffsetFetchResponse| {
-        response.topics.extend(refused.into_iter().map(|topic| OffsetFetchResponseTopic {
+        response.topics.extend(denied.into_iter().map(|topic| OffsetFetchResponseTopic {
             name: topic.name,
-            partitions: topic.partition_indexes.iter().map(refuse(TOPIC_REFUSED)).collect(),
+            partitions: topic.partition_indexes.iter().map(reject(TOPIC_REFUSED)).collect(),
         }));
     })
 }
 
 fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
-    // The handler answers only the first entry of each group.
-    let mut seen = BTreeSet::new();
-    request.groups.retain(|group| seen.insert(group.group_id.clone()));
-    let mut of_groups = BTreeMap::new();
-    let refused_groups =
+    // The handler responds only to the first entry of each group.
+    let mut group_ids = BTreeSet::new();
+    request.groups.retain(|group| group_ids.insert(group.group_id.clone()));
+    let mut denied_topics_by_group = BTreeMap::new();
+    let denied_groups =
         refused(&mut request.groups, |group| access.may_group(Operation::Describe, &group.group_id));
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
@@ -253,16 +253,16 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Off
                 })
                 .collect(),
         });
-        of_groups.insert(group.group_id.clone(), topics.collect::<Vec<_>>());
+        denied_topics_by_group.insert(group.group_id.clone(), topics.collect::<Vec<_>>());
     }
     let access = access.clone();
     Guarded::then(move |response: &mut OffsetFetchResponse| {
         for group in &mut response.groups {
             // The handler sets the name in every version, except for an unknown id.
             group.topics.retain(|topic| topic.name.is_empty() || access.lists_topic(&topic.name));
-            group.topics.extend(of_groups.remove(&group.group_id).unwrap_or_default());
+            group.topics.extend(denied_topics_by_group.remove(&group.group_id).unwrap_or_default());
         }
-        response.groups.extend(refused_groups.into_iter().map(|group| OffsetFetchResponseGroup {
+        response.groups.extend(denied_groups.into_iter().map(|group| OffsetFetchResponseGroup {
             group_id: group.group_id,
             error_code: GROUP_REFUSED,
             ..Default::default()

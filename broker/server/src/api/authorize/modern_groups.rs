@@ -1,5 +1,5 @@
-//! Requests about consumer groups and share groups. The handlers of ShareFetch and ShareAcknowledge check the topics themselves:
-//! a session has topics that its requests do not name.
+//! Authorization of consumer group and share group requests. The handlers of ShareFetch and ShareAcknowledge check the topics
+//! themselves, because a share session can contain topics that the request does not list.
 
 use milena_core::acl::{Kind, Operation};
 use milena_protocol::messages::alter_share_group_offsets::{
@@ -17,7 +17,7 @@ use milena_protocol::messages::*;
 
 use super::{Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused};
 
-/// A response, or a part of one, with nothing but a refusal.
+/// Builds a response, or a part of a response, that contains only an authorization error.
 macro_rules! refusal {
     ($($part:ident)::+, $code:expr) => {{
         let mut part = $($part)::+::default();
@@ -59,13 +59,14 @@ macro_rules! of_sessions {
 
 of_sessions! { ShareFetchRequest, ShareAcknowledgeRequest }
 
-/// A group is refused as a whole where one of these assignments has a topic that the client may not see.
+/// Implements `Guard` for describe requests. A whole group is rejected if one of the listed assignments contains a topic that the
+/// client may not describe.
 macro_rules! descriptions {
     ($($api:ident::$request:ident: $($assignment:ident),*;)*) => {
         $(impl Guard for $request {
             fn guard(&mut self, access: &Access) -> Guarded<Self::Response> {
                 use $api::DescribedGroup as Group;
-                let refused = refused(&mut self.group_ids, |group| access.may_group(Operation::Describe, group));
+                let denied = refused(&mut self.group_ids, |group| access.may_group(Operation::Describe, group));
                 let access = access.clone();
                 Guarded::then(move |response: &mut Self::Response| {
                     for group in &mut response.groups {
@@ -76,7 +77,7 @@ macro_rules! descriptions {
                         }
                         group.authorized_operations = access.allowed(group.authorized_operations, Kind::Group, &group.group_id);
                     }
-                    let groups = refused.into_iter().map(|group_id| Group { group_id, ..refusal!(Group, GROUP_REFUSED) });
+                    let groups = denied.into_iter().map(|group_id| Group { group_id, ..refusal!(Group, GROUP_REFUSED) });
                     response.groups.splice(..0, groups);
                 })
             }
@@ -99,7 +100,7 @@ macro_rules! of_brokers {
                 let result = |partition| $api::PartitionResult { partition, ..refusal!($api::PartitionResult, CLUSTER_REFUSED) };
                 let results = self.topics.iter().map(|topic| $api::$topic {
                     topic_id: topic.topic_id,
-                    partitions: topic.partitions.iter().map(|asked| result(asked.partition)).collect(),
+                    partitions: topic.partitions.iter().map(|requested| result(requested.partition)).collect(),
                 });
                 Guarded::Refused(Self::Response { results: results.collect() })
             }
@@ -123,11 +124,11 @@ impl Guard for DescribeShareGroupOffsetsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<Self::Response> {
         let groups =
             refused(&mut self.groups, |group| access.may_group(Operation::Describe, &group.group_id));
-        let may = |topic: &AskedTopic| access.may_topic(Operation::Describe, &topic.topic_name);
+        let is_allowed = |topic: &AskedTopic| access.may_topic(Operation::Describe, &topic.topic_name);
         let topics = self
             .groups
             .iter_mut()
-            .filter_map(|it| Some((it.group_id.clone(), refused(it.topics.as_mut()?, may))));
+            .filter_map(|it| Some((it.group_id.clone(), refused(it.topics.as_mut()?, is_allowed))));
         let (mut topics, access) = (std::collections::BTreeMap::from_iter(topics), access.clone());
         Guarded::then(move |response: &mut Self::Response| {
             for group in &mut response.groups {
@@ -135,7 +136,7 @@ impl Guard for DescribeShareGroupOffsetsRequest {
                 group.topics.extend(topics.remove(&group.group_id).into_iter().flatten().map(hidden));
             }
             let group = |group_id| OffsetsGroup { group_id, ..refusal!(OffsetsGroup, GROUP_REFUSED) };
-            response.groups.extend(groups.into_iter().map(|asked| group(asked.group_id)));
+            response.groups.extend(groups.into_iter().map(|requested| group(requested.group_id)));
         })
     }
 }
@@ -158,14 +159,14 @@ impl Guard for AlterShareGroupOffsetsRequest {
         if !access.may_group(Operation::Read, &self.group_id) {
             return Guarded::Refused(refusal!(Self::Response, GROUP_REFUSED));
         }
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.topic_name));
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.topic_name));
         let partition = |partition_index| AlteredPartition {
             partition_index,
             ..refusal!(AlteredPartition, TOPIC_REFUSED)
         };
-        let topics = refused.into_iter().map(move |topic| AlteredTopic {
+        let topics = denied.into_iter().map(move |topic| AlteredTopic {
             topic_name: topic.topic_name,
-            partitions: topic.partitions.iter().map(|asked| partition(asked.partition_index)).collect(),
+            partitions: topic.partitions.iter().map(|requested| partition(requested.partition_index)).collect(),
             ..AlteredTopic::default()
         });
         Guarded::then(|response: &mut Self::Response| {
@@ -181,8 +182,8 @@ impl Guard for DeleteShareGroupOffsetsRequest {
         if !access.may_group(Operation::Delete, &self.group_id) {
             return Guarded::Refused(refusal!(Self::Response, GROUP_REFUSED));
         }
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.topic_name));
-        let topics = refused
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.topic_name));
+        let topics = denied
             .into_iter()
             .map(|it| DeletedTopic { topic_name: it.topic_name, ..refusal!(DeletedTopic, TOPIC_REFUSED) });
         Guarded::then(|response: &mut Self::Response| {

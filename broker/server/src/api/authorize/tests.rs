@@ -9,7 +9,7 @@ use crate::request::{Origin, Turn};
 
 const UNKNOWN: Uuid = Uuid::from_u128(7);
 
-/// A client in a cluster without topics and ACLs, where everything without an ACL is allowed if `is_open`.
+/// Returns the access of a client in a cluster without topics or ACLs. If `is_open`, resources without ACLs are allowed.
 fn access(is_open: bool) -> Access {
     let listener = Listener {
         name: "PLAINTEXT".to_owned(),
@@ -35,7 +35,7 @@ fn access(is_open: bool) -> Access {
     }
 }
 
-/// The response that the guard makes of `empty`, which stands for the response of the handler.
+/// Runs the guard and returns the final response. `empty` is used in place of the handler's response.
 fn respond<R: Guard>(request: &mut R, access: &Access, mut empty: R::Response) -> R::Response {
     match request.guard(access) {
         Guarded::Refused(response) => return response,

@@ -1,4 +1,4 @@
-//! Requests about delegation tokens. Those of a client itself need no permission.
+//! Authorization of delegation token requests. A client needs no permission for its own tokens.
 
 use bytestring::ByteString;
 use milena_core::acl::{Kind, Operation};
@@ -8,7 +8,7 @@ use milena_protocol::messages::*;
 
 use super::{Access, Guard, Guarded};
 
-/// Whose token is asked for.
+/// Returns the owner of the requested token.
 pub(crate) fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> Principal {
     match &request.owner_principal_name {
         Some(name) if !name.is_empty() => {
@@ -19,7 +19,7 @@ pub(crate) fn owner(request: &CreateDelegationTokenRequest, requester: &Principa
     }
 }
 
-/// The answer where there is no token.
+/// Returns the response for a token that was not created.
 pub(crate) fn refused(
     owner: &Principal,
     requester: &Principal,
@@ -42,9 +42,9 @@ impl Guard for CreateDelegationTokenRequest {
     fn guard(&mut self, access: &Access) -> Guarded<CreateDelegationTokenResponse> {
         let requester = &access.context.principal;
         let owner = owner(self, requester);
-        let may = || access.may(Operation::CreateTokens, Kind::User, &owner.to_string().into());
-        // The handler has another refusal for connections that may have no tokens.
-        if !access.context.may_have_tokens() || owner.is_same_user(requester) || may() {
+        let is_allowed = || access.may(Operation::CreateTokens, Kind::User, &owner.to_string().into());
+        // The handler returns a different error for connections that may not use tokens.
+        if !access.context.may_have_tokens() || owner.is_same_user(requester) || is_allowed() {
             return Guarded::Go(None);
         }
         Guarded::Refused(refused(&owner, requester, ErrorCode::DelegationTokenAuthorizationFailed))

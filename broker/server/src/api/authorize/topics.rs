@@ -1,4 +1,4 @@
-//! Requests about topics and their records.
+//! Authorization of requests about topics and their records.
 
 use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation};
@@ -14,24 +14,24 @@ use milena_protocol::{ErrorCode, Records, TopicId, Uuid};
 
 use super::{Access, CLUSTER_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused, rejected};
 
-/// What stands for operations that nobody asked for.
+/// The value of an authorized operations field that the client did not request.
 const OMITTED: i32 = i32::MIN;
 
 impl Guard for ProduceRequest {
     fn guard(&mut self, access: &Access) -> Guarded<ProduceResponse> {
         let may_transact =
             self.transactional_id.as_ref().is_none_or(|id| access.may_transaction(Operation::Write, id));
-        let refused = rejected(&mut self.topic_data, |topic: &TopicProduceData| match may_transact {
+        let denied = rejected(&mut self.topic_data, |topic: &TopicProduceData| match may_transact {
             true => access.check_topic(Operation::Write, &topic.name, topic.topic_id),
             false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         });
-        if refused.is_empty() {
+        if denied.is_empty() {
             return Guarded::Go(None);
         }
         if self.acks == 0 {
-            return Guarded::Last("a record that asks for no answer was refused".to_owned());
+            return Guarded::Last("a Produce request with acks=0 was denied".to_owned());
         }
-        let responses = refused.into_iter().map(|(topic, error_code)| TopicProduceResponse {
+        let responses = denied.into_iter().map(|(topic, error_code)| TopicProduceResponse {
             name: topic.name,
             topic_id: topic.topic_id,
             partition_responses: topic
@@ -56,7 +56,7 @@ impl Guard for ProduceRequest {
     }
 }
 
-/// What a consumer may read is asked of each partition, as a session of fetches names them once.
+/// The handler checks a consumer's Read permission for each partition, because a fetch session lists a partition only once.
 impl Guard for FetchRequest {
     fn guard(&mut self, access: &Access) -> Guarded<FetchResponse> {
         let replica = if access.version < 15 { self.replica_id } else { self.replica_state.replica_id };
@@ -66,8 +66,8 @@ impl Guard for FetchRequest {
         if access.is_at_controller {
             return Guarded::Refused(FetchResponse { error_code: CLUSTER_REFUSED, ..Default::default() });
         }
-        let refuse = |wanted: &fetch::FetchPartition| fetch::PartitionData {
-            partition_index: wanted.partition,
+        let reject = |requested: &fetch::FetchPartition| fetch::PartitionData {
+            partition_index: requested.partition,
             error_code: TOPIC_REFUSED,
             high_watermark: -1,
             aborted_transactions: Some(Vec::new()),
@@ -77,7 +77,7 @@ impl Guard for FetchRequest {
         let responses = self.topics.iter().map(|topic| fetch::FetchableTopicResponse {
             topic: topic.topic.clone(),
             topic_id: topic.topic_id,
-            partitions: topic.partitions.iter().map(refuse).collect(),
+            partitions: topic.partitions.iter().map(reject).collect(),
         });
         Guarded::Refused(FetchResponse { responses: responses.collect(), ..Default::default() })
     }
@@ -89,8 +89,8 @@ impl Guard for FetchRequest {
 
 impl Guard for ListOffsetsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<ListOffsetsResponse> {
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.name));
-        let topics = refused.into_iter().map(|topic| ListOffsetsTopicResponse {
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.name));
+        let topics = denied.into_iter().map(|topic| ListOffsetsTopicResponse {
             name: topic.name,
             partitions: topic
                 .partitions
@@ -113,8 +113,8 @@ impl Guard for OffsetForLeaderEpochRequest {
         if access.sees(Operation::ClusterAction, Kind::Cluster, &CLUSTER) {
             return Guarded::Go(None);
         }
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.topic));
-        let topics = refused.into_iter().map(|topic| OffsetForLeaderTopicResult {
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.topic));
+        let topics = denied.into_iter().map(|topic| OffsetForLeaderTopicResult {
             topic: topic.topic,
             partitions: topic
                 .partitions
@@ -133,8 +133,8 @@ impl Guard for OffsetForLeaderEpochRequest {
 
 impl Guard for DescribeProducersRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DescribeProducersResponse> {
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
-        let topics = refused.into_iter().map(|topic| describe_producers::TopicResponse {
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
+        let topics = denied.into_iter().map(|topic| describe_producers::TopicResponse {
             name: topic.name,
             partitions: topic
                 .partition_indexes
@@ -153,8 +153,8 @@ impl Guard for DescribeProducersRequest {
 
 impl Guard for DeleteRecordsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DeleteRecordsResponse> {
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Delete, &topic.name));
-        let topics = refused.into_iter().map(|topic| DeleteRecordsTopicResult {
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Delete, &topic.name));
+        let topics = denied.into_iter().map(|topic| DeleteRecordsTopicResult {
             name: topic.name,
             partitions: topic
                 .partitions
@@ -171,7 +171,7 @@ impl Guard for DeleteRecordsRequest {
 }
 
 impl Access {
-    /// Whether the client may do this to every topic, or to this one.
+    /// Returns true if the operation is allowed on the cluster or on this topic.
     pub(crate) fn may_here_or_everywhere(&self, operation: Operation, name: &ByteString) -> bool {
         self.sees(operation, Kind::Cluster, &CLUSTER) || self.may_topic(operation, name)
     }
@@ -179,10 +179,10 @@ impl Access {
 
 impl Guard for CreateTopicsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<CreateTopicsResponse> {
-        let may = |topic: &create_topics::CreatableTopic| {
+        let is_allowed = |topic: &create_topics::CreatableTopic| {
             access.may_here_or_everywhere(Operation::Create, &topic.name)
         };
-        let refused = refused(&mut self.topics, may);
+        let denied = refused(&mut self.topics, is_allowed);
         let access = access.clone();
         Guarded::then(move |response: &mut CreateTopicsResponse| {
             for topic in &mut response.topics {
@@ -193,7 +193,7 @@ impl Guard for CreateTopicsRequest {
                         (-1, -1, Some(Vec::new()));
                 }
             }
-            response.topics.extend(refused.into_iter().map(|topic| CreatableTopicResult {
+            response.topics.extend(denied.into_iter().map(|topic| CreatableTopicResult {
                 name: topic.name,
                 error_code: TOPIC_REFUSED,
                 error_message: Some("Authorization failed.".into()),
@@ -205,8 +205,8 @@ impl Guard for CreateTopicsRequest {
 
 impl Guard for CreatePartitionsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<CreatePartitionsResponse> {
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Alter, &topic.name));
-        let results = refused.into_iter().map(|topic| CreatePartitionsTopicResult {
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Alter, &topic.name));
+        let results = denied.into_iter().map(|topic| CreatePartitionsTopicResult {
             name: topic.name,
             error_code: TOPIC_REFUSED,
             error_message: message(TOPIC_REFUSED),
@@ -229,10 +229,10 @@ impl Guard for DeleteTopicsRequest {
             }
         };
         for (topic, error_code) in rejected(&mut self.topics, check) {
-            // Who may not see a topic does not learn its name.
+            // Do not reveal the topic name to a client that may not describe the topic.
             let known = access.image.topic_by_id(TopicId(topic.topic_id)).map(|topic| topic.name.clone());
-            let seen = known.filter(|name| access.sees(Operation::Describe, Kind::Topic, name));
-            responses.push(refusal(topic.name.or(seen), topic.topic_id, error_code));
+            let visible_name = known.filter(|name| access.sees(Operation::Describe, Kind::Topic, name));
+            responses.push(refusal(topic.name.or(visible_name), topic.topic_id, error_code));
         }
         Guarded::then(|response: &mut DeleteTopicsResponse| response.responses.extend(responses))
     }
@@ -256,16 +256,16 @@ impl Guard for MetadataRequest {
             }
             if response.cluster_authorized_operations != OMITTED {
                 let all = response.cluster_authorized_operations;
-                let sees = access.sees(Operation::Describe, Kind::Cluster, &CLUSTER);
+                let may_describe = access.sees(Operation::Describe, Kind::Cluster, &CLUSTER);
                 response.cluster_authorized_operations =
-                    if sees { access.allowed(all, Kind::Cluster, &CLUSTER) } else { 0 };
+                    if may_describe { access.allowed(all, Kind::Cluster, &CLUSTER) } else { 0 };
             }
         })
     }
 }
 
 impl Access {
-    /// Whether a list of all topics includes this one.
+    /// Returns true if the client may see this topic in a list of all topics.
     pub(crate) fn lists_topic(&self, name: &ByteString) -> bool {
         self.sees(Operation::Describe, Kind::Topic, name)
     }

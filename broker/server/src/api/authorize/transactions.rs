@@ -1,4 +1,4 @@
-//! Requests about transactions and the ids of producers.
+//! Authorization of requests about transactions and producer ids.
 
 use milena_core::acl::{Kind, Operation};
 use milena_core::metadata::topic_name;
@@ -23,7 +23,7 @@ impl Guard for InitProducerIdRequest {
     fn guard(&mut self, access: &Access) -> Guarded<InitProducerIdResponse> {
         let error_code = match &self.transactional_id {
             Some(id) if !access.may_transaction(Operation::Write, id) => TRANSACTION_REFUSED,
-            // Whoever may write to some topic may do it idempotently.
+            // The Write permission on any topic also allows idempotent writes.
             None if !access.may_any_topic(Operation::Write)
                 && !access.may_cluster(Operation::IdempotentWrite) =>
             {
@@ -51,20 +51,20 @@ impl Guard for AddPartitionsToTxnRequest {
                 }),
             };
         }
-        let may = access.may_transaction(Operation::Write, &self.v3_and_below_transactional_id);
+        let is_allowed = access.may_transaction(Operation::Write, &self.v3_and_below_transactional_id);
         let topics = &mut self.v3_and_below_topics;
         let may_topic = |topic: &AddPartitionsToTxnTopic| {
             !topic_name::is_internal(&topic.name) && access.may_topic(Operation::Write, &topic.name)
         };
-        let refused = if may { refused(topics, may_topic) } else { std::mem::take(topics) };
-        if refused.is_empty() {
+        let denied = if is_allowed { refused(topics, may_topic) } else { std::mem::take(topics) };
+        if denied.is_empty() {
             return Guarded::Go(None);
         }
-        // All are added, or none.
-        let left =
+        // Either all partitions are added or none is.
+        let remaining =
             std::mem::take(topics).into_iter().map(|topic| (topic, ErrorCode::OperationNotAttempted.code()));
-        let code = if may { TOPIC_REFUSED } else { TRANSACTION_REFUSED };
-        let all = refused.into_iter().map(|topic| (topic, code)).chain(left);
+        let code = if is_allowed { TOPIC_REFUSED } else { TRANSACTION_REFUSED };
+        let all = denied.into_iter().map(|topic| (topic, code)).chain(remaining);
         let results = all.map(|(topic, code)| AddPartitionsToTxnTopicResult {
             name: topic.name,
             results_by_partition: topic
@@ -111,7 +111,7 @@ impl Guard for EndTxnRequest {
 
 impl Guard for TxnOffsetCommitRequest {
     fn guard(&mut self, access: &Access) -> Guarded<TxnOffsetCommitResponse> {
-        let answer = |topic: TxnOffsetCommitRequestTopic, error_code| TxnOffsetCommitResponseTopic {
+        let to_response = |topic: TxnOffsetCommitRequestTopic, error_code| TxnOffsetCommitResponseTopic {
             name: topic.name,
             partitions: topic
                 .partitions
@@ -129,12 +129,12 @@ impl Guard for TxnOffsetCommitRequest {
         };
         if let Some(code) = code {
             let topics =
-                std::mem::take(&mut self.topics).into_iter().map(|topic| answer(topic, code)).collect();
+                std::mem::take(&mut self.topics).into_iter().map(|topic| to_response(topic, code)).collect();
             return Guarded::Refused(TxnOffsetCommitResponse { topics, ..Default::default() });
         }
-        let refused = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
+        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
         Guarded::then(move |response: &mut TxnOffsetCommitResponse| {
-            response.topics.extend(refused.into_iter().map(|topic| answer(topic, TOPIC_REFUSED)));
+            response.topics.extend(denied.into_iter().map(|topic| to_response(topic, TOPIC_REFUSED)));
         })
     }
 }
@@ -171,14 +171,14 @@ impl Guard for WriteTxnMarkersRequest {
 
 impl Guard for DescribeTransactionsRequest {
     fn guard(&mut self, access: &Access) -> Guarded<DescribeTransactionsResponse> {
-        let refused =
+        let denied =
             refused(&mut self.transactional_ids, |id| access.may_transaction(Operation::Describe, id));
         let access = access.clone();
         Guarded::then(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {
                 state.topics.retain(|topic| access.sees(Operation::Describe, Kind::Topic, &topic.topic));
             }
-            response.transaction_states.extend(refused.into_iter().map(|transactional_id| {
+            response.transaction_states.extend(denied.into_iter().map(|transactional_id| {
                 TransactionState { error_code: TRANSACTION_REFUSED, transactional_id, ..Default::default() }
             }));
         })

@@ -1,7 +1,8 @@
-//! AddOffsetsToTxn (key 25, versions 0-4): take the offsets of a group into a transaction.
+//! AddOffsetsToTxn (key 25, versions 0-4): adds a group's offsets to a transaction.
 //!
-//! The partition of `__consumer_offsets` that has the group becomes a part of the transaction. Producers of version 2 do not
-//! ask: TxnOffsetCommit adds it for them (KIP-890). Up to version 1 PRODUCER_FENCED is INVALID_PRODUCER_EPOCH.
+//! The group's partition of `__consumer_offsets` is added to the transaction. Producers that use transaction version 2 do not
+//! send this request, because TxnOffsetCommit adds the partition (KIP-890). Up to API version 1, PRODUCER_FENCED is returned as
+//! INVALID_PRODUCER_EPOCH.
 
 use std::sync::Arc;
 

@@ -1,12 +1,12 @@
-//! AddPartitionsToTxn (key 24, versions 0-5): take partitions into a transaction, or look whether they are in it.
+//! AddPartitionsToTxn (key 24, versions 0-5): adds partitions to a transaction, or verifies that they are part of it.
 //!
-//! - Up to version 3 producers name one transaction. Later versions come from brokers, which ask before they take the first
-//!   batch of a transaction (KIP-890); what these add belongs to version 2 of the protocol.
-//! - One partition that does not exist refuses them all: it is UNKNOWN_TOPIC_OR_PARTITION, an internal topic
-//!   TOPIC_AUTHORIZATION_FAILED, the others OPERATION_NOT_ATTEMPTED.
-//! - A partition that is not in the transaction is TRANSACTION_ABORTABLE to `verify_only`.
+//! - Producers send versions 0 to 3, with one transaction. Brokers send later versions before they append the first batch of a
+//!   transaction (KIP-890). Partitions that brokers add use transaction version 2.
+//! - One invalid partition fails all partitions. An unknown partition gets UNKNOWN_TOPIC_OR_PARTITION, an internal topic gets
+//!   TOPIC_AUTHORIZATION_FAILED, and the others get OPERATION_NOT_ATTEMPTED.
+//! - With `verify_only`, a partition that is not in the transaction gets TRANSACTION_ABORTABLE.
 //!
-//! Up to version 1 PRODUCER_FENCED is INVALID_PRODUCER_EPOCH.
+//! Up to version 1, PRODUCER_FENCED is returned as INVALID_PRODUCER_EPOCH.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::transactions;
 
-/// The first version that brokers use among themselves.
+/// The first version that is used between brokers.
 const BROKERS_VERSION: i16 = 4;
-/// Transactions of one request that are worked on at the same time.
+/// Maximum number of transactions of one request that are processed concurrently.
 const AT_ONCE: usize = 64;
 
 type Codes = BTreeMap<TopicPartition, ErrorCode>;
@@ -37,19 +37,19 @@ pub(crate) async fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     if context.version >= BROKERS_VERSION {
-        let answers =
+        let results =
             stream::iter(request.transactions).map(|transaction| answer(broker, context, transaction));
-        let results_by_transaction = answers.buffered(AT_ONCE).collect().await;
+        let results_by_transaction = results.buffered(AT_ONCE).collect().await;
         return AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() };
     }
-    let only = AddPartitionsToTxnTransaction {
+    let transaction = AddPartitionsToTxnTransaction {
         transactional_id: request.v3_and_below_transactional_id,
         producer_id: request.v3_and_below_producer_id,
         producer_epoch: request.v3_and_below_producer_epoch,
         verify_only: false,
         topics: request.v3_and_below_topics,
     };
-    let results_by_topic_v3_and_below = answer(broker, context, only).await.topic_results;
+    let results_by_topic_v3_and_below = answer(broker, context, transaction).await.topic_results;
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() }
 }
 
@@ -58,11 +58,11 @@ async fn answer(
     context: &RequestContext,
     transaction: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
-    let named = transaction
+    let requested = transaction
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.clone(), *partition)));
-    let partitions: BTreeSet<TopicPartition> = named.collect();
+    let partitions: BTreeSet<TopicPartition> = requested.collect();
     let codes = match refused(broker, context, &partitions) {
         Some(codes) => codes,
         None => ask(broker, context, &transaction, partitions).await,
@@ -73,7 +73,7 @@ async fn answer(
     }
 }
 
-/// What stands against partitions, and with them against the others.
+/// Returns an error code for every partition if at least one partition is invalid.
 fn refused(
     broker: &Broker,
     context: &RequestContext,
@@ -90,8 +90,8 @@ fn refused(
         }
     };
     let codes: Codes = partitions.iter().map(|partition| (partition.clone(), code(partition))).collect();
-    let is_fine = codes.values().all(|code| *code == ErrorCode::OperationNotAttempted);
-    (!is_fine).then_some(codes)
+    let all_valid = codes.values().all(|code| *code == ErrorCode::OperationNotAttempted);
+    (!all_valid).then_some(codes)
 }
 
 async fn ask(

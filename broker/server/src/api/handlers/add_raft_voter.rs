@@ -1,9 +1,9 @@
-//! AddRaftVoter (key 80, versions 0-1): makes an observer of the metadata quorum one of its voters (KIP-853).
+//! AddRaftVoter (key 80, versions 0-1): promotes an observer of the metadata quorum to a voter (KIP-853).
 //!
-//! - The leader asks the new voter which levels of `kraft.version` it knows, and adds it if it has the log:
-//!   REQUEST_TIMED_OUT while it lags behind, DUPLICATE_VOTER if the node votes already.
-//! - Answered when the new set is committed; version 1 may ask for an answer as soon as it is appended.
-//! - UNSUPPORTED_VERSION where the configuration names the voters.
+//! - The leader requests the supported `kraft.version` levels from the new voter, and adds it if its log has caught up. The error
+//!   is REQUEST_TIMED_OUT if the node lags behind, and DUPLICATE_VOTER if it is already a voter.
+//! - The response is sent when the new voter set is committed. Version 1 can request a response as soon as the set is appended.
+//! - UNSUPPORTED_VERSION if the voters are configured statically.
 
 use std::sync::Arc;
 
@@ -26,23 +26,23 @@ pub(crate) async fn handle(
         endpoints: wire::from_add(&request.listeners),
         kraft_versions: 0..=0,
     };
-    let asked = PeerRequest::AddVoter {
+    let peer_request = PeerRequest::AddVoter {
         voter,
         ack_when_committed: request.ack_when_committed,
         timeout_ms: i64::from(request.timeout_ms),
     };
-    let (error_code, error_message) = change_voters(broker, request.cluster_id.as_deref(), asked).await;
+    let (error_code, error_message) = change_voters(broker, request.cluster_id.as_deref(), peer_request).await;
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
 }
 
-/// Asks the leader of the quorum for other voters; an error code, and what it says.
+/// Requests a change of the voter set from the quorum leader. Returns the error code and the error message.
 pub(super) async fn change_voters(
     broker: &Broker,
-    named_cluster: Option<&str>,
+    cluster_id: Option<&str>,
     change: PeerRequest,
 ) -> (i16, Option<ByteString>) {
-    if !broker.is_this_cluster(named_cluster) {
-        return (ErrorCode::InconsistentClusterId.code(), Some(broker.other_cluster(named_cluster).into()));
+    if !broker.is_this_cluster(cluster_id) {
+        return (ErrorCode::InconsistentClusterId.code(), Some(broker.other_cluster(cluster_id).into()));
     }
     match broker.quorum.ask_replica(change).await {
         Some(PeerAnswer::Membership { error, message }) => (error.code(), message.map(Into::into)),

@@ -1,8 +1,8 @@
-//! AllocateProducerIds (key 67, version 0): a broker gets a block of producer ids.
+//! AllocateProducerIds (key 67, version 0): allocates a block of producer ids to a broker.
 //!
-//! - Asked by brokers, of the active controller; another answers NOT_CONTROLLER.
-//! - The block is in the metadata log before it is given, so that no two brokers ever have the same (KIP-730).
-//! - STALE_BROKER_EPOCH where the broker is not the one that was registered.
+//! - Brokers send it to the active controller. Other controllers respond with NOT_CONTROLLER.
+//! - The block is written to the metadata log before it is returned, so two brokers never get the same block (KIP-730).
+//! - STALE_BROKER_EPOCH if the broker epoch does not match the current registration.
 
 use std::sync::Arc;
 
@@ -28,6 +28,6 @@ pub(crate) async fn handle(
             producer_id_len: i32::try_from(PRODUCER_ID_BLOCK).unwrap_or(i32::MAX),
             ..Default::default()
         },
-        Err(refusal) => AllocateProducerIdsResponse { error_code: refusal.code.code(), ..Default::default() },
+        Err(rejection) => AllocateProducerIdsResponse { error_code: rejection.code.code(), ..Default::default() },
     }
 }

@@ -1,14 +1,13 @@
-//! AlterConfigs (key 33, versions 0-2): all values of a resource are replaced; what the request leaves out goes back to
-//! its default.
+//! AlterConfigs (key 33, versions 0-2): replaces all configs of a resource. Omitted configs are reset to their defaults.
 //!
-//! - Resources: topics, brokers (an empty name means all of them), groups, client-metrics subscriptions. Each is
-//!   accepted or refused as a whole and by itself; one that is named twice is INVALID_REQUEST, and so is a key that is.
-//! - A value must not be null: leaving the key out is how to remove it.
-//! - Values are checked as IncrementalAlterConfigs checks them (KIP-339, which replaces this API).
-//! - Answers once this broker's image has the change and its logs follow it.
+//! - Resources are topics, brokers (an empty name means all brokers), groups and client metrics subscriptions. Each resource is
+//!   changed atomically and independently of the others. A duplicate resource or key gets INVALID_REQUEST.
+//! - A value must not be null. To remove a key, omit it.
+//! - Values are validated as in IncrementalAlterConfigs (KIP-339), which replaces this API.
+//! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 //!
-//! Deliberate difference: Apache Kafka's `AlterConfigsResponse.errors` fails on a resource that is named twice, so that
-//! such a request is never answered there.
+//! Deliberate difference: Apache Kafka never responds to a request with a duplicate resource, because
+//! `AlterConfigsResponse.errors` fails on it.
 
 use std::sync::Arc;
 
@@ -35,21 +34,21 @@ pub(crate) async fn handle(
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
         match refusal(broker, context, (resource.resource_type, &resource.resource_name), set) {
             None => resources.push(resource),
-            Some(refusal) => {
-                responses.push(response(resource.resource_type, resource.resource_name, Some(refusal)));
+            Some(rejection) => {
+                responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));
             }
         }
     }
     let request = AlterConfigsRequest { resources, ..request };
-    if let Some(answer) = forward(broker, context, &request).await {
-        responses.extend(answer.responses);
-        return AlterConfigsResponse { responses, ..answer };
+    if let Some(forwarded) = forward(broker, context, &request).await {
+        responses.extend(forwarded.responses);
+        return AlterConfigsResponse { responses, ..forwarded };
     }
     let AlterConfigsRequest { resources, validate_only } = request;
     let names: Vec<_> = resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
     let altered = broker.quorum.submit(AlterConfigs { resources, validate_only }).await;
-    let results = altered.unwrap_or_else(|refusal| {
-        names.into_iter().map(|(kind, name)| (kind, name, Err(refusal.clone()))).collect()
+    let results = altered.unwrap_or_else(|rejection| {
+        names.into_iter().map(|(kind, name)| (kind, name, Err(rejection.clone()))).collect()
     });
     responses.extend(results.into_iter().map(|(kind, name, result)| response(kind, name, result.err())));
     AlterConfigsResponse { responses, ..Default::default() }
@@ -58,11 +57,11 @@ pub(crate) async fn handle(
 fn response(
     resource_type: i8,
     resource_name: ByteString,
-    refusal: Option<Refusal>,
+    rejection: Option<Refusal>,
 ) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
-        error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-        error_message: refusal.map(Refusal::text),
+        error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+        error_message: rejection.map(Refusal::text),
         resource_type,
         resource_name,
     }

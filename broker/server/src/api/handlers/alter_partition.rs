@@ -1,8 +1,9 @@
-//! AlterPartition (key 56, versions 2-3, controller listener): the leader of partitions changes their ISRs.
+//! AlterPartition (key 56, versions 2-3, controller listener): a leader changes the ISRs of its partitions.
 //!
-//! - Each partition is changed or refused by itself; the answer has it as it is afterwards. The refusals are those of
-//!   `core::controller`. A registration that is not the current one is STALE_BROKER_EPOCH.
-//! - Version 3 on: the epoch of each broker in the ISR, so that one that has restarted since is refused (KIP-903).
+//! - Each partition is changed or rejected independently, and the response contains its new state. `core::controller` decides the
+//!   errors. An outdated broker registration gets STALE_BROKER_EPOCH.
+//! - Version 3 adds the epoch of each broker in the ISR, so that a broker that has restarted in the meantime is rejected
+//!   (KIP-903).
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ pub(crate) async fn handle(
         Ok(topics) => {
             AlterPartitionResponse { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
         }
-        Err(refusal) => AlterPartitionResponse { error_code: refusal.code.code(), ..Default::default() },
+        Err(rejection) => AlterPartitionResponse { error_code: rejection.code.code(), ..Default::default() },
     }
 }
 

@@ -1,9 +1,9 @@
-//! AlterPartitionReassignments (key 45, versions 0-1): replicas move to other brokers, or stop doing so.
+//! AlterPartitionReassignments (key 45, versions 0-1): starts or cancels moves of replicas to other brokers.
 //!
-//! - Answers when the reassignment has begun; ListPartitionReassignments tells when it is over. Without replicas a
-//!   reassignment that goes on is cancelled, NO_REASSIGNMENT_IN_PROGRESS where none does.
-//! - Each partition is accepted or refused by itself, as `core::controller` says. REQUEST_TIMED_OUT after `timeout_ms`.
-//! - Version 1 on: a request may forbid that the number of replicas changes (KIP-860).
+//! - The response is sent when the reassignment has started. ListPartitionReassignments shows when it is complete. An entry
+//!   without replicas cancels the ongoing reassignment, or gets NO_REASSIGNMENT_IN_PROGRESS.
+//! - `core::controller` accepts or rejects each partition independently. REQUEST_TIMED_OUT after `timeout_ms`.
+//! - From version 1, a request can forbid a change of the replication factor (KIP-860).
 
 use std::sync::Arc;
 
@@ -43,19 +43,19 @@ pub(crate) async fn handle(
                 ..empty
             }
         }
-        Err(refusal) => AlterPartitionReassignmentsResponse {
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text()),
+        Err(rejection) => AlterPartitionReassignmentsResponse {
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.text()),
             ..empty
         },
     }
 }
 
 fn partition((index, result): (PartitionIndex, Result<(), Refusal>)) -> ReassignablePartitionResponse {
-    let refusal = result.err();
+    let rejection = result.err();
     ReassignablePartitionResponse {
         partition_index: index.0,
-        error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-        error_message: refusal.and_then(|refusal| refusal.message).map(ByteString::from),
+        error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+        error_message: rejection.and_then(|rejection| rejection.message).map(ByteString::from),
     }
 }

@@ -1,11 +1,11 @@
 //! AlterReplicaLogDirs (key 34, versions 1-2): moves replicas between the log directories of this broker (KIP-113).
 //!
-//! - A directory is named by its absolute path; one that is not of this broker is LOG_DIR_NOT_FOUND, one that is offline
-//!   KAFKA_STORAGE_ERROR, one that is cordoned INVALID_REPLICA_ASSIGNMENT (KIP-1066).
-//! - A replica that is in the directory stays, and a move of it that is under way ends.
-//! - A replica that is not here is REPLICA_NOT_AVAILABLE; it goes to the directory when it comes.
-//! - While any directory is offline no move begins: KAFKA_STORAGE_ERROR.
-//! - The answer does not wait for the move, which DescribeLogDirs shows.
+//! - A directory is identified by its absolute path. An unknown directory gets LOG_DIR_NOT_FOUND, an offline directory
+//!   KAFKA_STORAGE_ERROR, and a cordoned directory INVALID_REPLICA_ASSIGNMENT (KIP-1066).
+//! - If the replica is already in the target directory, it stays there, and any ongoing move is cancelled.
+//! - A replica that is not on this broker gets REPLICA_NOT_AVAILABLE. If it is assigned later, it is created in the directory.
+//! - No move starts while any directory is offline (KAFKA_STORAGE_ERROR).
+//! - The response does not wait for the move. DescribeLogDirs shows the progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) async fn handle(
 ) -> Answer<AlterReplicaLogDirsResponse> {
     let broker = broker.clone();
     let altered = crate::runtime::task::spawn_blocking(move || alter(&broker, request)).await;
-    let Ok(results) = altered else { return Answer::Close("AlterReplicaLogDirs did not end".to_owned()) };
+    let Ok(results) = altered else { return Answer::Close("AlterReplicaLogDirs task failed".to_owned()) };
     Answer::Send(AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() })
 }
 

@@ -1,7 +1,7 @@
-//! AlterShareGroupOffsets (key 91, version 0): set the start offsets of a share group, and forget its deliveries.
+//! AlterShareGroupOffsets (key 91, version 0): sets the start offsets of a share group and clears its delivery state.
 //!
-//! - A group with members is NON_EMPTY_GROUP. An unknown group is created.
-//! - An unknown partition is UNKNOWN_TOPIC_OR_PARTITION; the others are set all the same.
+//! - A group with members gets NON_EMPTY_GROUP. An unknown group is created.
+//! - An unknown partition gets UNKNOWN_TOPIC_OR_PARTITION. The other partitions are still changed.
 
 use std::sync::Arc;
 
@@ -19,10 +19,10 @@ use crate::request::RequestContext;
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
     let (image, group, mut starts, mut responses) =
         (broker.image(), request.group_id, Vec::new(), Vec::new());
-    for asked in request.topics {
-        let topic = image.topic(&asked.topic_name);
-        let partitions = asked.partitions.iter().map(|asked| {
-            let (partition_index, index) = (asked.partition_index, PartitionIndex(asked.partition_index));
+    for requested in request.topics {
+        let topic = image.topic(&requested.topic_name);
+        let partitions = requested.partitions.iter().map(|requested| {
+            let (partition_index, index) = (requested.partition_index, PartitionIndex(requested.partition_index));
             let Some(topic) = topic.filter(|topic| topic.partition(index).is_some()) else {
                 let error_code = ErrorCode::UnknownTopicOrPartition.code();
                 return Partition {
@@ -31,11 +31,11 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
                     error_message: Some(UNKNOWN_PARTITION.into()),
                 };
             };
-            starts.push(((topic.id, index), Offset(asked.start_offset)));
+            starts.push(((topic.id, index), Offset(requested.start_offset)));
             Partition { partition_index, ..Partition::default() }
         });
         let topic_id = topic.map(|topic| topic.id.0).unwrap_or_default();
-        responses.push(Topic { topic_id, partitions: partitions.collect(), topic_name: asked.topic_name });
+        responses.push(Topic { topic_id, partitions: partitions.collect(), topic_name: requested.topic_name });
     }
     let altered = async {
         let work = ask(broker, ModernType::Share, &group, AlterStarts(group.clone(), starts)).await?;
@@ -43,6 +43,6 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
     };
     match altered.await {
         Ok(()) => Response { responses, ..Response::default() },
-        Err(refusal) => refused!(Response, refusal),
+        Err(rejection) => refused!(Response, rejection),
     }
 }

@@ -1,8 +1,9 @@
-//! AlterUserScramCredentials (key 51, version 0): passwords of users, as far as a server keeps them (KIP-554).
+//! AlterUserScramCredentials (key 51, version 0): sets or deletes the SCRAM credentials of users (KIP-554).
 //!
-//! - The client hashes the password; the records hold two keys, from which it cannot be computed.
-//! - Each user by itself: DUPLICATE_RESOURCE for one that is named twice, even for two mechanisms, UNACCEPTABLE_CREDENTIAL for
-//!   an empty name or other than 4,096 to 16,384 iterations, RESOURCE_NOT_FOUND for a removal of what is not there.
+//! - The client hashes the password. The metadata records hold two keys, from which the password cannot be computed.
+//! - Each user is handled independently. A user that is listed twice gets DUPLICATE_RESOURCE, even for two different mechanisms.
+//! - An empty name, or an iteration count outside 4,096 to 16,384, gets UNACCEPTABLE_CREDENTIAL. Deleting a credential that does
+//!   not exist gets RESOURCE_NOT_FOUND.
 
 use std::sync::Arc;
 
@@ -32,20 +33,20 @@ pub(crate) async fn handle(
     };
     let result = |user, outcome: Result<(), milena_core::controller::Refusal>| match outcome {
         Ok(()) => AlterUserScramCredentialsResult { user, ..Default::default() },
-        Err(refusal) => AlterUserScramCredentialsResult {
+        Err(rejection) => AlterUserScramCredentialsResult {
             user,
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text()),
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.text()),
         },
     };
     let results = match broker.quorum.submit(change).await {
         Ok(results) => results.into_iter().map(|(user, outcome)| result(user, outcome)).collect(),
-        Err(refusal) => users.into_iter().map(|user| result(user, Err(refusal.clone()))).collect(),
+        Err(rejection) => users.into_iter().map(|user| result(user, Err(rejection.clone()))).collect(),
     };
     AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
 }
 
-/// An unknown mechanism has no keys, and is refused for that.
+/// Builds the metadata record of a credential. An unknown mechanism produces empty keys, and the controller rejects the record.
 fn record(upsertion: ScramCredentialUpsertion) -> UserScramCredentialRecord {
     let hash = Hash::from_code(upsertion.mechanism);
     let (stored_key, server_key) = hash.map(|hash| hash.keys(&upsertion.salted_password)).unwrap_or_default();

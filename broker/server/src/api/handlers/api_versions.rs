@@ -1,14 +1,13 @@
-//! ApiVersions (key 18, versions 0-4): what this listener serves, and the cluster's feature levels as far as they are
-//! served.
+//! ApiVersions (key 18, versions 0-4): returns the APIs of this listener and the cluster's feature levels that Milena supports.
 //!
-//! - A version above the range is answered with the version 0 body, error UNSUPPORTED_VERSION and the range of this
-//!   API itself, so that a newer client can step down (KIP-511).
-//! - From version 3 on the client names itself; a malformed name or version is INVALID_REQUEST.
-//! - Produce is advertised from version 0 although versions 0 to 2 are gone: old librdkafka turns features off
-//!   otherwise (KAFKA-18659).
-//! - A level that Apache Kafka finalized and that is not built is kept in the metadata, but not told: transactional
-//!   producers choose their protocol by `transaction.version`.
-//! - Versions below 4 leave out features whose lowest level is 0, which older clients cannot read (KAFKA-17492).
+//! - A version above the supported range gets a version 0 response with UNSUPPORTED_VERSION and the version range of this API, so
+//!   that a newer client can retry with a lower version (KIP-511).
+//! - From version 3, the client sends its software name and version. A malformed value gets INVALID_REQUEST.
+//! - Produce is advertised from version 0, although versions 0 to 2 were removed. Otherwise old versions of librdkafka disable
+//!   features (KAFKA-18659).
+//! - A feature level that Apache Kafka finalized but Milena does not implement stays in the metadata and is not reported, because
+//!   transactional producers choose their protocol by `transaction.version`.
+//! - Versions below 4 omit features whose minimum level is 0, because older clients cannot read them (KAFKA-17492).
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::request::{Origin, RequestContext};
 
-/// Longest client software name or version that is looked at.
+/// Maximum length of the client software name and version.
 const SOFTWARE_NAME_CHARS_MAX: usize = 1024;
 
 pub(crate) async fn handle(
@@ -73,12 +72,12 @@ pub(crate) async fn handle(
     }
 }
 
-/// The answer to a version this broker does not know; to be written with version 0.
+/// Returns the response to an unsupported version. The caller must encode it as version 0.
 pub(crate) fn unknown_version(_origin: &Origin) -> ApiVersionsResponse {
-    let own = dispatch::advertised().into_iter().find(|api| api.key == ApiVersionsRequest::KEY);
+    let api_versions = dispatch::advertised().into_iter().find(|api| api.key == ApiVersionsRequest::KEY);
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
-        api_keys: own
+        api_keys: api_versions
             .into_iter()
             .map(|api| ApiVersion {
                 api_key: api.key,
@@ -90,7 +89,7 @@ pub(crate) fn unknown_version(_origin: &Origin) -> ApiVersionsResponse {
     }
 }
 
-/// Letters, digits, dots and hyphens, the ends alphanumeric (KIP-511).
+/// Returns true if `text` has only letters, digits, dots and hyphens, and starts and ends with a letter or digit (KIP-511).
 fn is_token(text: &str) -> bool {
     let alphanumeric = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
     text.len() <= SOFTWARE_NAME_CHARS_MAX

@@ -1,7 +1,7 @@
-//! AssignReplicasToDirs (key 73, version 0, controller listener): a broker says in which log directories replicas are.
+//! AssignReplicasToDirs (key 73, version 0, controller listener): a broker reports the log directories of its replicas.
 //!
-//! - Each partition is accepted or refused by itself, as `core::controller` says (KIP-858). A registration that is not
-//!   the current one is STALE_BROKER_EPOCH.
+//! - `core::controller` accepts or rejects each partition independently (KIP-858). An outdated broker registration gets
+//!   STALE_BROKER_EPOCH.
 
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ pub(crate) async fn handle(
                 ..Default::default()
             }
         }
-        Err(refusal) => {
-            AssignReplicasToDirsResponse { error_code: refusal.code.code(), ..Default::default() }
+        Err(rejection) => {
+            AssignReplicasToDirsResponse { error_code: rejection.code.code(), ..Default::default() }
         }
     }
 }

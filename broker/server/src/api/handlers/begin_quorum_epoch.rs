@@ -1,7 +1,7 @@
-//! BeginQuorumEpoch (key 53, versions 0-1, controller listener): a new leader of the metadata quorum tells the voters.
+//! BeginQuorumEpoch (key 53, versions 0-1, controller listener): a new leader of the metadata quorum notifies the voters.
 //!
-//! - The receiver follows it, unless it has seen a later epoch: FENCED_LEADER_EPOCH.
-//! - Version 1 says where the leader is reached, and whom it takes the receiver for (KIP-853).
+//! - The receiver becomes a follower of the leader. If the receiver has a later epoch, it responds with FENCED_LEADER_EPOCH.
+//! - Version 1 adds the leader's endpoints and the expected identity of the receiver (KIP-853).
 //!
 //! Source: KIP-595.
 
@@ -27,10 +27,10 @@ pub(crate) async fn handle(
     let Some((leader, epoch, voter, endpoints)) = wire::from_begin_request(request) else {
         return failed(ErrorCode::InvalidRequest);
     };
-    let asked = PeerRequest::BeginEpoch { leader, epoch, voter, endpoints };
-    match broker.quorum.ask_replica(asked).await {
-        Some(PeerAnswer::Plain(answer)) => {
-            wire::begin_response(&answer, &broker.config.controller_listener_name())
+    let peer_request = PeerRequest::BeginEpoch { leader, epoch, voter, endpoints };
+    match broker.quorum.ask_replica(peer_request).await {
+        Some(PeerAnswer::Plain(response)) => {
+            wire::begin_response(&response, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),
     }

@@ -1,9 +1,11 @@
-//! BrokerHeartbeat (key 63, versions 0-2, controller listener): a broker lives, and says what it wants.
+//! BrokerHeartbeat (key 63, versions 0-2, controller listener): a broker reports that it is alive and can request a state change.
 //!
-//! - It wants to be unfenced once it has recovered, which is granted when it has seen its own registration; or to shut
-//!   down, which is granted when it leads nothing and every other broker has seen who leads instead.
-//! - A registration that is not the current one is STALE_BROKER_EPOCH.
-//! - Version 1 on: log directories that are offline (KIP-858); 2: those that take no new replicas (KIP-1066).
+//! - After recovery, a broker requests to be unfenced. The controller agrees when the broker has replayed its own registration.
+//! - A broker can request to shut down. The controller agrees when the broker leads no partitions and all other brokers have
+//!   replayed the leader changes.
+//! - An outdated broker registration gets STALE_BROKER_EPOCH.
+//! - Version 1 adds offline log directories (KIP-858). Version 2 adds cordoned log directories, which accept no new replicas
+//!   (KIP-1066).
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ pub(crate) async fn handle(
     let registered = Registered { broker: NodeId(request.broker_id), epoch: request.broker_epoch };
     match broker.quorum.submit_for_peer(request).await.flatten() {
         Ok(heartbeat) => {
-            // The end of this connection is a hint that the process has ended.
+            // If this connection closes, the broker process may have exited.
             context.heard.of(registered);
             BrokerHeartbeatResponse {
                 is_caught_up: heartbeat.is_caught_up,
@@ -31,6 +33,6 @@ pub(crate) async fn handle(
                 ..Default::default()
             }
         }
-        Err(refusal) => BrokerHeartbeatResponse { error_code: refusal.code.code(), ..Default::default() },
+        Err(rejection) => BrokerHeartbeatResponse { error_code: rejection.code.code(), ..Default::default() },
     }
 }

@@ -1,10 +1,12 @@
-//! BrokerRegistration (key 62, versions 0-4, controller listener): a broker process joins the cluster, fenced.
+//! BrokerRegistration (key 62, versions 0-4, controller listener): registers a broker process. The broker starts as fenced.
 //!
-//! - Answers with the epoch of the registration once it is committed. A process that asks again keeps its epoch.
-//! - INCONSISTENT_CLUSTER_ID, DUPLICATE_BROKER_REGISTRATION, INVALID_REGISTRATION and UNSUPPORTED_VERSION are decided by
-//!   `core::controller`; NOT_CONTROLLER where this process is not the active controller.
-//! - Version 1 on: brokers of ZooKeeper clusters, which are refused; 2: ids of log directories (KIP-858); 3: the epoch
-//!   that the former process had, which tells whether it ended in order (KIP-966); 4: features whose lowest level is 0.
+//! - The response contains the broker epoch and is sent when the registration is committed. A process that registers again keeps
+//!   its epoch.
+//! - `core::controller` decides INCONSISTENT_CLUSTER_ID, DUPLICATE_BROKER_REGISTRATION, INVALID_REGISTRATION and
+//!   UNSUPPORTED_VERSION. NOT_CONTROLLER if this process is not the active controller.
+//! - Version 1 adds brokers of ZooKeeper clusters, which are rejected. Version 2 adds log directory ids (KIP-858). Version 3 adds
+//!   the previous broker epoch, which shows whether the last shutdown was clean (KIP-966). Version 4 adds features whose minimum
+//!   level is 0.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use milena_protocol::messages::broker_registration::{BrokerRegistrationRequest, 
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// The first version that tells the epoch of the former process.
+/// The first version that contains the previous broker epoch.
 const PREVIOUS_EPOCH_VERSION: i16 = 3;
 
 pub(crate) async fn handle(
@@ -22,10 +24,10 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> BrokerRegistrationResponse {
-    let tells_previous_epoch = context.version >= PREVIOUS_EPOCH_VERSION;
-    let registration = BrokerRegistration { request, tells_previous_epoch };
+    let has_previous_epoch = context.version >= PREVIOUS_EPOCH_VERSION;
+    let registration = BrokerRegistration { request, tells_previous_epoch: has_previous_epoch };
     match broker.quorum.submit_for_peer(registration).await.flatten() {
         Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
-        Err(refusal) => BrokerRegistrationResponse { error_code: refusal.code.code(), ..Default::default() },
+        Err(rejection) => BrokerRegistrationResponse { error_code: rejection.code.code(), ..Default::default() },
     }
 }

@@ -1,7 +1,8 @@
-//! ConsumerGroupDescribe (key 69, versions 0-1): epochs and members of consumer groups, each member with assignment and target.
+//! ConsumerGroupDescribe (key 69, versions 0-1): returns the epochs and members of consumer groups, with the current and target
+//! assignment of each member.
 //!
-//! - An unknown group and a group of another type are GROUP_ID_NOT_FOUND; clients then try DescribeGroups.
-//! - Version 1 says which members speak the classic protocol (KIP-1099).
+//! - An unknown group or a group of another type gets GROUP_ID_NOT_FOUND. Clients then try DescribeGroups.
+//! - Version 1 reports which members use the classic protocol (KIP-1099).
 
 use std::sync::Arc;
 

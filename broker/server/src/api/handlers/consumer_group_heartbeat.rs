@@ -1,8 +1,8 @@
 //! ConsumerGroupHeartbeat (key 68, versions 0-1): join, stay in or leave a consumer group, and get partitions (KIP-848).
 //!
-//! - A field without a value means "as before", in the request and in the response.
-//! - In version 0 the broker names a new member; from version 1 on the client does (KIP-1082).
-//! - Version 1 subscribes by a regular expression too. It matches the topics that the client may describe.
+//! - A null field means "unchanged", in the request and in the response.
+//! - In version 0 the broker generates the id of a new member. From version 1 the client generates it (KIP-1082).
+//! - Version 1 can also subscribe with a regular expression. The expression matches only topics that the client may describe.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::request::RequestContext;
 use crate::runtime::task::spawn_blocking;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    heartbeat(broker, context, request).await.unwrap_or_else(|refusal| refused!(Response, refusal))
+    heartbeat(broker, context, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
 }
 
 async fn heartbeat(
@@ -59,7 +59,8 @@ async fn heartbeat(
     })
 }
 
-/// After a failure the coordinator asks a later heartbeat again.
+/// Finds the topics that match `pattern` and stores them in the group. After a failure, the coordinator requests this again on a
+/// later heartbeat.
 async fn resolve(broker: &Broker, context: &RequestContext, group: ByteString, pattern: ByteString) {
     let (image, access) = (broker.image(), Access::of(broker, context, "ConsumerGroupHeartbeat"));
     let resolved = spawn_blocking(move || {
@@ -74,6 +75,6 @@ async fn resolve(broker: &Broker, context: &RequestContext, group: ByteString, p
     if let Ok(resolved) = resolved.await
         && let Err(code) = broker.coordinators.call(&resolved.group.clone(), resolved).await
     {
-        tracing::debug!(%code, "the topics of a regular expression are not stored");
+        tracing::debug!(%code, "cannot store the topics that match a regular expression");
     }
 }

@@ -1,7 +1,8 @@
-//! ControllerRegistration (key 70, version 0, controller listener): a controller process says where it is reached and
-//! which feature levels it supports (KIP-919).
+//! ControllerRegistration (key 70, version 0, controller listener): a controller process registers its endpoints and its
+//! supported feature levels (KIP-919).
 //!
-//! - The newest registration of a controller replaces the former; UpdateFeatures asks them all.
+//! - A new registration replaces the controller's previous registration. UpdateFeatures checks the registrations of all
+//!   controllers.
 
 use std::sync::Arc;
 
@@ -23,9 +24,9 @@ pub(crate) async fn handle(
 ) -> ControllerRegistrationResponse {
     match broker.quorum.submit_for_peer(record(request)).await.flatten() {
         Ok(()) => ControllerRegistrationResponse::default(),
-        Err(refusal) => ControllerRegistrationResponse {
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text()),
+        Err(rejection) => ControllerRegistrationResponse {
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.text()),
             ..Default::default()
         },
     }

@@ -1,7 +1,7 @@
-//! CreateAcls (key 30, versions 1-3): rules of access control, each accepted or refused by itself.
+//! CreateAcls (key 30, versions 1-3): creates ACLs. Each ACL is accepted or rejected independently.
 //!
-//! - One that is there already is a success. INVALID_REQUEST for one that could cover nothing.
-//! - SECURITY_DISABLED without an authorizer, which alone would obey them.
+//! - Creating an existing ACL succeeds. An ACL that could never match gets INVALID_REQUEST.
+//! - SECURITY_DISABLED if no authorizer is configured, because the ACLs would not be enforced.
 
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ pub(crate) async fn handle(
         None => Err(disabled()),
         Some(_) => broker.quorum.submit(CreateRules { rules: request.creations }).await,
     };
-    let results = created.unwrap_or_else(|refusal| vec![Err(refusal); count]);
+    let results = created.unwrap_or_else(|rejection| vec![Err(rejection); count]);
     let results = results.into_iter().map(|result| match result {
         Ok(()) => AclCreationResult::default(),
-        Err(refusal) => {
-            AclCreationResult { error_code: refusal.code.code(), error_message: Some(refusal.text()) }
+        Err(rejection) => {
+            AclCreationResult { error_code: rejection.code.code(), error_message: Some(rejection.text()) }
         }
     });
     CreateAclsResponse { results: results.collect(), ..Default::default() }

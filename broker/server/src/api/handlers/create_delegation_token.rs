@@ -1,10 +1,12 @@
-//! CreateDelegationToken (key 38, versions 1-3): a login that a user lends for a while (KIP-48).
+//! CreateDelegationToken (key 38, versions 1-3): creates a temporary credential that authenticates as its owner (KIP-48).
 //!
-//! - For the client itself, or from version 3 on for another user, which needs CREATE_TOKENS on that user (KIP-373).
-//! - The answer holds the secret of the token. Records do not: it is the token's id, signed by `delegation.token.secret.key`.
-//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED where the client has not shown who it is, or logged in by a token;
-//!   DELEGATION_TOKEN_AUTH_DISABLED without that key; INVALID_PRINCIPAL_TYPE for renewers and owners that are no users. Apache Kafka
-//!   takes any type of owner, and lets tokens of all log in as users.
+//! - The owner is the client. From version 3 it can be another user, which needs CREATE_TOKENS on that user (KIP-373).
+//! - The response contains the token's secret, but the metadata records do not. The secret is the token id, signed with
+//!   `delegation.token.secret.key`.
+//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is not authenticated, or authenticated with a token.
+//! - DELEGATION_TOKEN_AUTH_DISABLED if the secret key is not set.
+//! - INVALID_PRINCIPAL_TYPE if the owner or a renewer is not a user. Apache Kafka accepts any owner type, and authenticates all
+//!   tokens as users.
 
 use std::sync::Arc;
 
@@ -25,19 +27,19 @@ pub(crate) async fn handle(
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
     let owner = owner(&request, &context.principal);
-    let refused = |code| refused(&owner, &context.principal, code);
+    let reject = |code| refused(&owner, &context.principal, code);
     if !context.may_have_tokens() {
-        return refused(ErrorCode::DelegationTokenRequestNotAllowed);
+        return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let mut kinds = request.renewers.iter().map(|renewer| &renewer.principal_type);
     if owner.kind != USER || kinds.any(|kind| *kind != USER) {
-        return refused(ErrorCode::InvalidPrincipalType);
+        return reject(ErrorCode::InvalidPrincipalType);
     }
-    if let Some(answer) = forward(broker, context, &request).await {
-        return answer;
+    if let Some(response) = forward(broker, context, &request).await {
+        return response;
     }
     let Some(secrets) = broker.config.security.tokens() else {
-        return refused(ErrorCode::DelegationTokenAuthDisabled);
+        return reject(ErrorCode::DelegationTokenAuthDisabled);
     };
     let text = |kind: &ByteString, name: &ByteString| ByteString::from(format!("{kind}:{name}"));
     let renewers = request.renewers.iter().map(|it| text(&it.principal_type, &it.principal_name));
@@ -54,8 +56,8 @@ pub(crate) async fn handle(
             max_timestamp_ms: token.max_timestamp,
             hmac: secrets.of(&token.token_id),
             token_id: token.token_id,
-            ..refused(ErrorCode::None)
+            ..reject(ErrorCode::None)
         },
-        Err(refusal) => refused(refusal.code),
+        Err(rejection) => reject(rejection.code),
     }
 }

@@ -1,13 +1,14 @@
-//! CreateTopics (key 19, versions 2-7): new topics, each accepted or refused by itself.
+//! CreateTopics (key 19, versions 2-7): creates topics. Each topic is accepted or rejected independently.
 //!
-//! - Answers once this broker's image has the topics and their logs are open, so that the client's next Metadata shows
-//!   them (librdkafka #4970). REQUEST_TIMED_OUT after `timeout_ms`; the topics may come into being
-//!   all the same.
-//! - -1 asks for `num.partitions` and `default.replication.factor`; manual assignments exclude both.
-//! - `validate_only` answers the same and creates nothing.
-//! - Names, counts, assignments and configurations are checked by `core::controller`, with Kafka's messages.
-//! - A client beyond its `controller_mutation_rate` is told to wait; version 6 on, its topics are THROTTLING_QUOTA_EXCEEDED.
-//! - Version 5 on: partitions, replication factor and every effective configuration of the new topic; 7 on: its id.
+//! - The response is sent when the topics are in this broker's metadata image and their logs are open, so that the client's next
+//!   Metadata response includes them (librdkafka #4970). REQUEST_TIMED_OUT after `timeout_ms`; the topics may still be created.
+//! - The value -1 selects `num.partitions` or `default.replication.factor`. Neither count may be set together with manual
+//!   assignments.
+//! - `validate_only` returns the same response but creates nothing.
+//! - `core::controller` validates names, counts, assignments and configs, and uses Kafka's error messages.
+//! - A client that exceeds its `controller_mutation_rate` is throttled. From version 6, its topics get THROTTLING_QUOTA_EXCEEDED.
+//! - Version 5 adds the partition count, the replication factor and all effective configs to the response. Version 7 adds the
+//!   topic id.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::api::forward::{ask_as_node, forward};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// From this version on a topic beyond `controller_mutation_rate` is refused (KIP-599).
+/// The first version that rejects a topic if `controller_mutation_rate` is exceeded (KIP-599).
 const STRICT_VERSION: i16 = 6;
 
 pub(crate) async fn handle(
@@ -37,35 +38,35 @@ pub(crate) async fn handle(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let CreateTopicsRequest { topics, validate_only, timeout_ms } = request;
-    let wanted: HashMap<ByteString, CreatableTopic> =
+    let requested: HashMap<ByteString, CreatableTopic> =
         topics.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
     let names: Vec<ByteString> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let question =
+    let command =
         ForClient { client: context.payer(STRICT_VERSION), question: CreateTopics { topics, validate_only } };
-    let created = broker.quorum.submit_within(question, timeout_ms).await;
+    let created = broker.quorum.submit_within(command, timeout_ms).await;
     let (results, throttle_time_ms) = created
-        .unwrap_or_else(|refusal| (names.into_iter().map(|name| (name, Err(refusal.clone()))).collect(), 0));
+        .unwrap_or_else(|rejection| (names.into_iter().map(|name| (name, Err(rejection.clone()))).collect(), 0));
     let respond = |(name, result): (ByteString, Result<CreatedTopic, Refusal>)| match result {
         Ok(created) => CreatableTopicResult {
             topic_id: created.id.0,
             num_partitions: created.partitions,
             replication_factor: created.replication_factor,
             error_message: None,
-            configs: wanted.get(&name).map(|topic| configs(broker, topic)),
+            configs: requested.get(&name).map(|topic| configs(broker, topic)),
             name,
             ..Default::default()
         },
-        Err(refusal) => CreatableTopicResult {
+        Err(rejection) => CreatableTopicResult {
             name,
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text()),
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.text()),
             ..Default::default()
         },
     };
     CreateTopicsResponse { throttle_time_ms, topics: results.into_iter().map(respond).collect() }
 }
 
-/// Creates what a client asked for by looking it up. Yields the topics that could not be created, with the reason.
+/// Automatically creates the topics that a client looked up. Returns the topics that could not be created, with their errors.
 pub(crate) async fn auto_create(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -83,22 +84,22 @@ pub(crate) async fn auto_create(
         .map(|(topic, code, message)| {
             let message = message.as_deref();
             tracing::info!(%topic, %code, message, "topic was not auto-created");
-            // It will be there when the client asks again.
-            let is_late = code == ErrorCode::ThrottlingQuotaExceeded;
-            (topic, if is_late { ErrorCode::UnknownTopicOrPartition } else { code })
+            // The client will retry, and a later attempt can create the topic.
+            let is_throttled = code == ErrorCode::ThrottlingQuotaExceeded;
+            (topic, if is_throttled { ErrorCode::UnknownTopicOrPartition } else { code })
         })
         .collect()
 }
 
-/// Whose permission a topic needs that comes into being by itself.
+/// The principal that is authorized to create a topic automatically.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Creator {
     Client,
-    /// For the topics of coordinators, which clients use without any permission on them.
+    /// This node. Used for coordinator topics, because clients use them without any permission on them.
     Node,
 }
 
-/// Has the active controller create `topics` because of the client of `context`. Resolves when this broker has them.
+/// Creates `topics` on the active controller for the client of `context`. Waits until they are in this broker's metadata image.
 pub(crate) async fn ask(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -108,18 +109,18 @@ pub(crate) async fn ask(
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request = CreateTopicsRequest { topics, timeout_ms, validate_only: false };
     let context = RequestContext { version: dispatch::newest(CreateTopicsRequest::KEY), ..context.clone() };
-    let elsewhere = match creator {
+    let forwarded = match creator {
         Creator::Client => forward(broker, &context, &request).await,
         Creator::Node => ask_as_node(broker, &request).await,
     };
-    let response = match elsewhere {
+    let response = match forwarded {
         Some(response) => response,
         None => handle(broker, &context, request).await,
     };
     response.topics
 }
 
-/// Every configuration the new topic has, as DescribeConfigs would show it.
+/// Returns all configs of the new topic, as DescribeConfigs would report them.
 fn configs(broker: &Broker, created: &CreatableTopic) -> Vec<CreatableTopicConfigs> {
     let own: Values = created
         .configs

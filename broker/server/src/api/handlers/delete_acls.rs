@@ -1,6 +1,6 @@
-//! DeleteAcls (key 31, versions 1-3): the rules of access control that match filters go.
+//! DeleteAcls (key 31, versions 1-3): deletes the ACLs that match the filters.
 //!
-//! - Each filter names what it removed. INVALID_REQUEST for all of them where more than 10,000 rules would go.
+//! - The result of each filter lists the deleted ACLs. All filters get INVALID_REQUEST if more than 10,000 ACLs would be deleted.
 //! - SECURITY_DISABLED without an authorizer.
 
 use std::sync::Arc;
@@ -26,30 +26,30 @@ pub(crate) async fn handle(
         None => Err(Refusal::new(ErrorCode::SecurityDisabled, &*NO_AUTHORIZER)),
         Some(_) => broker.quorum.submit(DeleteRules { filters }).await,
     };
-    let results = deleted.unwrap_or_else(|refusal| vec![Err(refusal); count]);
+    let results = deleted.unwrap_or_else(|rejection| vec![Err(rejection); count]);
     let filter_results = results.into_iter().map(|result| match result {
-        Ok(rules) => DeleteAclsFilterResult {
-            matching_acls: rules.into_iter().map(matching).collect(),
+        Ok(acls) => DeleteAclsFilterResult {
+            matching_acls: acls.into_iter().map(matching).collect(),
             ..Default::default()
         },
-        Err(refusal) => DeleteAclsFilterResult {
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text()),
+        Err(rejection) => DeleteAclsFilterResult {
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.text()),
             ..Default::default()
         },
     });
     DeleteAclsResponse { filter_results: filter_results.collect(), ..Default::default() }
 }
 
-fn matching(rule: AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
+fn matching(acl: AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
-        resource_type: rule.resource_type,
-        resource_name: rule.resource_name,
-        pattern_type: rule.pattern_type,
-        principal: rule.principal,
-        host: rule.host,
-        operation: rule.operation,
-        permission_type: rule.permission_type,
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name,
+        pattern_type: acl.pattern_type,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation,
+        permission_type: acl.permission_type,
         ..Default::default()
     }
 }

@@ -1,8 +1,9 @@
 //! DeleteGroups (key 42, versions 0-2): remove groups without members, their offsets included.
 //!
-//! - A group with members is NON_EMPTY_GROUP, an unknown one GROUP_ID_NOT_FOUND, each by itself.
-//! - The state of a share group is deleted at its share coordinators first.
-//! - A group that is named twice is answered once.
+//! - Each group is handled independently. A group with members gets NON_EMPTY_GROUP, and an unknown group gets
+//!   GROUP_ID_NOT_FOUND.
+//! - For a share group, the state in the share coordinators is deleted first.
+//! - A group that is listed twice gets one result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut seen = BTreeSet::new();
+    let mut visited = BTreeSet::new();
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group_id in request.groups_names {
-        if seen.insert(group_id.clone()) {
+        if visited.insert(group_id.clone()) {
             let error_code = delete(broker, &group_id).await.code();
             results.push(DeletableGroupResult { group_id, error_code });
         }
@@ -35,10 +36,10 @@ pub(crate) async fn handle(
 }
 
 async fn delete(broker: &Arc<Broker>, id: &ByteString) -> ErrorCode {
-    if let Err(refusal) = delete_state(broker, id, None).await
-        && refusal.code != ErrorCode::GroupIdNotFound
+    if let Err(rejection) = delete_state(broker, id, None).await
+        && rejection.code != ErrorCode::GroupIdNotFound
     {
-        return refusal.code;
+        return rejection.code;
     }
     match broker.coordinators.call(id, DeleteGroups(vec![id.clone()])).await {
         Ok(results) => results.first().map_or(ErrorCode::UnknownServerError, |(_, error)| *error),

@@ -1,14 +1,16 @@
-//! DeleteRecords (key 21, versions 0-2): moves the log start of partitions forward (KIP-107).
+//! DeleteRecords (key 21, versions 0-2): advances the log start offset of partitions (KIP-107).
 //!
-//! - Offset -1 is the high watermark; beyond it, or another negative one, is OFFSET_OUT_OF_RANGE. An offset below the
-//!   log start changes nothing and is no error.
-//! - A topic that is compacted only is POLICY_VIOLATION, an internal one INVALID_TOPIC_EXCEPTION.
-//! - Answers the low watermark, -1 with an error: where the first of the logs starts, this leader's and those of its live
-//!   followers, who take the leader's start over as they fetch.
-//! - `timeout_ms` is for the wait for followers, REQUEST_TIMED_OUT its end; what this leader does itself is done when it
-//!   answers.
-//! - Segments below the log start go at once. Deliberate difference: the log start is on disk before the answer, where
-//!   Apache Kafka writes it within a minute and records may come back after a crash.
+//! - Offset -1 means the high watermark. An offset above the high watermark, or any other negative offset, gets
+//!   OFFSET_OUT_OF_RANGE. An offset below the log start offset succeeds and changes nothing.
+//! - A topic whose only cleanup policy is `compact` gets POLICY_VIOLATION. An internal topic gets INVALID_TOPIC_EXCEPTION.
+//! - The response contains the low watermark, or -1 on error. The low watermark is the lowest log start offset of the leader and
+//!   its live followers. Followers adopt the leader's log start offset when they fetch.
+//! - `timeout_ms` limits only the wait for followers (REQUEST_TIMED_OUT). The leader always finishes its own work before it
+//!   responds.
+//! - Segments below the log start offset are deleted immediately.
+//!
+//! Deliberate difference: the log start offset is on disk before the response is sent. Apache Kafka writes it within a minute, so
+//! deleted records can reappear after a crash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,23 +34,23 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> Answer<DeleteRecordsResponse> {
-    // Records that are produced after this request are not its business.
-    let wanted: Vec<_> = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect();
+    // Resolve the offsets before the first await, so that records produced after this request are not deleted.
+    let requested: Vec<_> = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect();
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let plans: Vec<_> = wanted.iter().flat_map(|topic| plan_topic(broker, topic)).collect();
+    let plans: Vec<_> = requested.iter().flat_map(|topic| plan_topic(broker, topic)).collect();
     let planned: Vec<_> = plans.iter().map(|plan| plan.as_ref().ok().cloned()).collect();
     let partitions = broker.partitions.clone();
     let moved = task::spawn_blocking(move || partitions.move_starts(plans)).await;
-    let Ok(moved) = moved else { return Answer::Close("DeleteRecords did not end".to_owned()) };
-    let mut everywhere = Vec::with_capacity(moved.len());
+    let Ok(moved) = moved else { return Answer::Close("DeleteRecords task failed".to_owned()) };
+    let mut low_watermarks = Vec::with_capacity(moved.len());
     for (planned, moved) in planned.into_iter().zip(moved) {
-        everywhere.push(match (planned, moved) {
+        low_watermarks.push(match (planned, moved) {
             (Some(new), Ok(_)) => gone_everywhere(&new, deadline).await,
             (_, moved) => moved,
         });
     }
-    let mut moved = everywhere.into_iter();
-    let topics = wanted.into_iter().map(|topic| DeleteRecordsTopicResult {
+    let mut moved = low_watermarks.into_iter();
+    let topics = requested.into_iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
         partitions: topic.partitions.iter().zip(&mut moved).map(answer).collect(),
     });
@@ -56,8 +58,8 @@ pub(crate) async fn handle(
 }
 
 async fn gone_everywhere(new: &NewStart, deadline: Instant) -> Result<Offset, ErrorCode> {
-    let gone = timeout_at(deadline, new.partition.deleted_below(new.offset)).await;
-    gone.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    let deleted = timeout_at(deadline, new.partition.deleted_below(new.offset)).await;
+    deleted.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
 
 fn plan_topic(

@@ -1,7 +1,7 @@
-//! DeleteShareGroupOffsets (key 92, version 0): a share group forgets how far it has read topics.
+//! DeleteShareGroupOffsets (key 92, version 0): deletes a share group's offsets for the given topics.
 //!
-//! - A group with members is NON_EMPTY_GROUP, an unknown one GROUP_ID_NOT_FOUND.
-//! - An unknown topic, and a topic that the group has no state for, are UNKNOWN_TOPIC_OR_PARTITION.
+//! - A group with members gets NON_EMPTY_GROUP, and an unknown group gets GROUP_ID_NOT_FOUND.
+//! - An unknown topic, or a topic for which the group has no state, gets UNKNOWN_TOPIC_OR_PARTITION.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
-    delete(broker, request).await.unwrap_or_else(|refusal| refused!(Response, refusal))
+    delete(broker, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
 }
 
 async fn delete(broker: &Broker, request: Request) -> Result<Response, Refusal> {
@@ -34,13 +34,13 @@ async fn delete(broker: &Broker, request: Request) -> Result<Response, Refusal> 
     let known = request.topics.iter().filter_map(|topic| id(&topic.topic_name)).collect();
     let deleted = delete_state(broker, &request.group_id, Some(known)).await?;
     let unknown = |message| refused!(Topic, Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
-    let responses = request.topics.into_iter().map(|asked| {
-        let result = match id(&asked.topic_name) {
+    let responses = request.topics.into_iter().map(|requested| {
+        let result = match id(&requested.topic_name) {
             Some(id) if deleted.contains(&id) => Topic { topic_id: id.0, ..Topic::default() },
             Some(_) => unknown("There is no offset information to delete."),
             None => unknown(UNKNOWN_PARTITION),
         };
-        Topic { topic_name: asked.topic_name, ..result }
+        Topic { topic_name: requested.topic_name, ..result }
     });
     Ok(Response { responses: responses.collect(), ..Response::default() })
 }

@@ -1,10 +1,11 @@
-//! DeleteTopics (key 20, versions 1-6): topics go, with their records and their configuration.
+//! DeleteTopics (key 20, versions 1-6): deletes topics with their records and configs.
 //!
-//! - Answers once this broker's image lacks them; their files go in the background.
-//! - Version 6 on: by name or by id, exactly one of them; an unknown id is UNKNOWN_TOPIC_ID.
-//! - `delete.topic.enable=false` is TOPIC_DELETION_DISABLED, INVALID_REQUEST below version 3.
-//! - A client beyond its `controller_mutation_rate` is told to wait; version 5 on, its topics are THROTTLING_QUOTA_EXCEEDED.
-//! - Every topic is accepted or refused by itself; one that is named twice is INVALID_REQUEST the second time.
+//! - The response is sent when the topics are no longer in this broker's metadata image. Their files are deleted in the
+//!   background.
+//! - From version 6, a topic is identified by name or by id, but not both. An unknown id gets UNKNOWN_TOPIC_ID.
+//! - With `delete.topic.enable=false`, the error is TOPIC_DELETION_DISABLED, or INVALID_REQUEST before version 3.
+//! - A client that exceeds its `controller_mutation_rate` is throttled. From version 5, its topics get THROTTLING_QUOTA_EXCEEDED.
+//! - Each topic is accepted or rejected independently. A topic that is listed twice gets INVALID_REQUEST.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use milena_protocol::{ErrorCode, TopicId, Uuid};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// From this version on a topic beyond `controller_mutation_rate` is refused (KIP-599).
+/// The first version that rejects a topic if `controller_mutation_rate` is exceeded (KIP-599).
 const STRICT_VERSION: i16 = 5;
 
 pub(crate) async fn handle(
@@ -31,16 +32,16 @@ pub(crate) async fn handle(
         .topic_names
         .into_iter()
         .map(|name| DeleteTopicState { name: Some(name), topic_id: Uuid::nil() });
-    let wanted: Vec<_> = request.topics.into_iter().chain(by_name).collect();
-    let mut responses = Vec::with_capacity(wanted.len());
-    let mut topics = Vec::with_capacity(wanted.len());
+    let requested: Vec<_> = request.topics.into_iter().chain(by_name).collect();
+    let mut responses = Vec::with_capacity(requested.len());
+    let mut topics = Vec::with_capacity(requested.len());
     let mut counts = BTreeMap::<_, usize>::new();
-    for state in &wanted {
+    for state in &requested {
         *counts.entry((state.name.clone(), state.topic_id)).or_default() += 1;
     }
-    for state in wanted.iter().cloned() {
-        // What is named twice is refused once.
-        let twice = match counts.get_mut(&(state.name.clone(), state.topic_id)) {
+    for state in requested.iter().cloned() {
+        // A duplicate topic gets a single error result.
+        let is_duplicate = match counts.get_mut(&(state.name.clone(), state.topic_id)) {
             Some(count) if *count > 1 => {
                 *count = 0;
                 true
@@ -49,13 +50,13 @@ pub(crate) async fn handle(
             _ => false,
         };
         match reference(&state) {
-            Ok(_) if twice => {
-                let refusal = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic.");
-                responses.push(result(state.name, state.topic_id, Some(refusal), context.version));
+            Ok(_) if is_duplicate => {
+                let rejection = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic.");
+                responses.push(result(state.name, state.topic_id, Some(rejection), context.version));
             }
             Ok(reference) => topics.push(reference),
-            Err(refusal) => {
-                responses.push(result(state.name, state.topic_id, Some(refusal), context.version))
+            Err(rejection) => {
+                responses.push(result(state.name, state.topic_id, Some(rejection), context.version))
             }
         }
     }
@@ -84,31 +85,31 @@ fn reference(state: &DeleteTopicState) -> Result<TopicReference, Refusal> {
     }
 }
 
-/// With the time that the client has to wait.
+/// Deletes the topics. Returns the results and the throttle time in milliseconds.
 async fn delete(
     (broker, context): (&Broker, &RequestContext),
     topics: Vec<TopicReference>,
     timeout_ms: i32,
 ) -> (Vec<DeletedTopic>, i32) {
-    let question = DeleteTopics { topics: topics.clone() };
-    let question = ForClient { client: context.payer(STRICT_VERSION), question };
-    let deleted = broker.quorum.submit_within(question, timeout_ms).await;
-    deleted.unwrap_or_else(|refusal| {
-        let refused = |reference| DeletedTopic { reference, found: None, result: Err(refusal.clone()) };
-        (topics.into_iter().map(refused).collect(), 0)
+    let command = DeleteTopics { topics: topics.clone() };
+    let command = ForClient { client: context.payer(STRICT_VERSION), question: command };
+    let deleted = broker.quorum.submit_within(command, timeout_ms).await;
+    deleted.unwrap_or_else(|rejection| {
+        let reject = |reference| DeletedTopic { reference, found: None, result: Err(rejection.clone()) };
+        (topics.into_iter().map(reject).collect(), 0)
     })
 }
 
 fn result(
     name: Option<ByteString>,
     topic_id: Uuid,
-    refusal: Option<Refusal>,
+    rejection: Option<Refusal>,
     version: i16,
 ) -> DeletableTopicResult {
-    let code = refusal.as_ref().map_or(ErrorCode::None, |refusal| match refusal.code {
+    let code = rejection.as_ref().map_or(ErrorCode::None, |rejection| match rejection.code {
         ErrorCode::TopicDeletionDisabled if version < 3 => ErrorCode::InvalidRequest,
         code => code,
     });
-    let error_message = refusal.map(Refusal::text);
+    let error_message = rejection.map(Refusal::text);
     DeletableTopicResult { name, topic_id, error_code: code.code(), error_message }
 }

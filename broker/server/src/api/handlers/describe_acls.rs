@@ -1,7 +1,8 @@
-//! DescribeAcls (key 29, versions 1-3): the rules of access control that match a filter.
+//! DescribeAcls (key 29, versions 1-3): returns the ACLs that match a filter.
 //!
-//! - Rules come by resource. A pattern of the type MATCH asks for all that would apply to the name.
-//! - SECURITY_DISABLED without an authorizer, as in Apache Kafka: tools and mirrors that look for lists go on then.
+//! - ACLs are grouped by resource. The pattern type MATCH selects all ACLs that would apply to the resource name.
+//! - SECURITY_DISABLED if no authorizer is configured, as in Apache Kafka. Tools and mirrors that list ACLs continue after this
+//!   error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// Why nothing can be done with rules.
+/// The error message of ACL requests if no authorizer is configured.
 pub(super) const NO_AUTHORIZER: ByteString = ByteString::from_static("No Authorizer is configured.");
 
 pub(crate) async fn handle(
@@ -28,19 +29,19 @@ pub(crate) async fn handle(
         return DescribeAclsResponse { error_code, error_message: Some(NO_AUTHORIZER), ..Default::default() };
     }
     let filter = RuleFilter::from(request);
-    if let Err(refusal) = filter.check() {
-        let (error_code, error_message) = (refusal.code.code(), Some(refusal.text()));
+    if let Err(rejection) = filter.check() {
+        let (error_code, error_message) = (rejection.code.code(), Some(rejection.text()));
         return DescribeAclsResponse { error_code, error_message, ..Default::default() };
     }
     let image = broker.image_at(&context.listener);
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    for rule in image.rule_records().filter(|rule| filter.matches(rule)) {
-        let resource = (rule.resource_type, rule.resource_name.clone(), rule.pattern_type);
+    for acl in image.rule_records().filter(|acl| filter.matches(acl)) {
+        let resource = (acl.resource_type, acl.resource_name.clone(), acl.pattern_type);
         resources.entry(resource).or_default().push(AclDescription {
-            principal: rule.principal.clone(),
-            host: rule.host.clone(),
-            operation: rule.operation,
-            permission_type: rule.permission_type,
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
         });
     }
     let resources = resources.into_iter().map(|((resource_type, resource_name, pattern_type), acls)| {

@@ -1,9 +1,10 @@
-//! DescribeClientQuotas (key 48, versions 0-1): the limits of entities that match a filter (KIP-546).
+//! DescribeClientQuotas (key 48, versions 0-1): returns the quotas of the entities that match a filter (KIP-546).
 //!
-//! - Each component names a type, and of it one name, the default, or any of both. An entity must have all of them, and with
-//!   `strict` no other.
-//! - Without components: everything, with `strict` nothing.
-//! - INVALID_REQUEST for a component that cannot be meant, UNSUPPORTED_VERSION for an unknown type; `entries` is null then.
+//! - Each filter component has an entity type and matches one name, the default entity, or any entity of that type. An entity
+//!   must match all components. With `strict`, it must not have any other entity type.
+//! - An empty filter matches all entities, or none with `strict`.
+//! - An invalid component gets INVALID_REQUEST, and an unknown entity type gets UNSUPPORTED_VERSION. In both cases `entries` is
+//!   null.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,10 +33,10 @@ pub(crate) async fn handle(
 ) -> DescribeClientQuotasResponse {
     let filter = match filter(request.components) {
         Ok(filter) => filter,
-        Err(refusal) => {
+        Err(rejection) => {
             return DescribeClientQuotasResponse {
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.text()),
+                error_code: rejection.code.code(),
+                error_message: Some(rejection.text()),
                 entries: None,
                 ..Default::default()
             };
@@ -43,8 +44,8 @@ pub(crate) async fn handle(
     };
     let image = broker.image();
     let matches = |entity: &QuotaEntity| {
-        let has = |(kind, wanted): (&ByteString, &Wanted)| match (entity.get(kind), wanted) {
-            (Some(name), Some(wanted)) => name == wanted,
+        let has = |(kind, requested): (&ByteString, &Wanted)| match (entity.get(kind), requested) {
+            (Some(name), Some(requested)) => name == requested,
             (name, None) => name.is_some(),
             (None, Some(_)) => false,
         };
@@ -55,7 +56,7 @@ pub(crate) async fn handle(
     DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }
 }
 
-/// The name, or the default; `None` for whichever there is.
+/// `Some(Some(name))` matches one name, `Some(None)` matches the default entity, and `None` matches any entity.
 type Wanted = Option<Option<ByteString>>;
 
 fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<ByteString, Wanted>, Refusal> {
@@ -72,7 +73,7 @@ fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<ByteString, Wanted>
             let message = format!("Unsupported entity type {entity_type}");
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
         }
-        let wanted = match (match_type, r#match) {
+        let requested = match (match_type, r#match) {
             (EXACT, Some(name)) => Some(Some(name)),
             (DEFAULT, None) => Some(None),
             (SPECIFIED, None) => None,
@@ -89,7 +90,7 @@ fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<ByteString, Wanted>
             }
             _ => return invalid(format!("Unknown match type {match_type}")),
         };
-        filter.insert(entity_type, wanted);
+        filter.insert(entity_type, requested);
     }
     if filter.contains_key(IP) && filter.len() > 1 {
         let message = "Invalid entity filter component combination. IP filter component should not be used with user or clientId \

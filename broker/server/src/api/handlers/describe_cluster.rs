@@ -1,10 +1,10 @@
-//! DescribeCluster (key 60, versions 0-2): the nodes of the cluster behind this listener.
+//! DescribeCluster (key 60, versions 0-2): returns the nodes of the cluster for this listener.
 //!
-//! - On a broker listener the brokers, on a controller listener the controllers (KIP-919). Asking one for the other is
-//!   MISMATCHED_ENDPOINT_TYPE (version 1 on).
-//! - Fenced brokers are left out, unless version 2 asks for them.
-//! - The controller named to clients is any alive broker, since controllers are not reachable for them (KIP-590); to those
-//!   of a controller listener the active one.
+//! - A broker listener returns the brokers, and a controller listener returns the controllers (KIP-919). From version 1, a
+//!   request for the other endpoint type gets MISMATCHED_ENDPOINT_TYPE.
+//! - Fenced brokers are omitted unless the request includes them (version 2).
+//! - On a broker listener, the controller id is a random live broker, because clients cannot reach the controllers (KIP-590). On
+//!   a controller listener, it is the active controller.
 
 use std::sync::Arc;
 
@@ -39,9 +39,9 @@ pub(crate) async fn handle(
         let is_known = controllers.iter().any(|node| node.broker_id == active);
         (if is_known { active } else { -1 }, controllers)
     } else {
-        let wanted = |broker: &&BrokerImage| request.include_fenced_brokers || !broker.fenced;
+        let requested = |broker: &&BrokerImage| request.include_fenced_brokers || !broker.fenced;
         let address = |broker: &BrokerImage| address(broker, &context.listener.name);
-        let brokers: Vec<_> = image.brokers().filter(wanted).filter_map(address).collect();
+        let brokers: Vec<_> = image.brokers().filter(requested).filter_map(address).collect();
         let alive = brokers.iter().filter(|broker| !broker.is_fenced);
         (alive.choose(&mut rand::rng()).map_or(-1, |broker| broker.broker_id), brokers)
     };

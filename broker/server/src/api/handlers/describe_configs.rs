@@ -1,14 +1,14 @@
-//! DescribeConfigs (key 32, versions 1-4): every key of a resource with its value, where that comes from, and what
-//! would hold without it.
+//! DescribeConfigs (key 32, versions 1-4): returns each config of a resource with its value, its source and its fallback values.
 //!
-//! - Topics, brokers (an empty name: the dynamic values of all brokers), groups and client-metrics subscriptions.
-//! - All keys of the resource are listed, set or not; a list of names restricts them. Keys internal to Kafka are left
-//!   out, but for those that are set.
-//! - The first synonym is the value in effect; synonyms are listed on demand, documentation (version 3 on) too.
-//! - Passwords are sensitive and their values null.
-//! - One answer holds at most [`ENTRIES_MAX`] configurations; resources beyond are POLICY_VIOLATION. Deliberate difference
-//!   from Apache Kafka, which answers a few bytes of any name with a hundred times as many, without bound.
-//! - Broker loggers: this broker has none that can be set.
+//! - Resources are topics, brokers, groups and client metrics subscriptions. An empty broker name selects the cluster-wide
+//!   dynamic configs.
+//! - All keys of the resource are listed, set or not, unless the request lists specific keys. Kafka's internal keys are listed
+//!   only if they are set.
+//! - The first synonym is the effective value. Synonyms and documentation (from version 3) are included on request.
+//! - Passwords are marked as sensitive, and their values are null.
+//! - A response contains at most [`ENTRIES_MAX`] configs. Further resources get POLICY_VIOLATION. This is a deliberate
+//!   difference: Apache Kafka has no limit, although a response can be a hundred times larger than its request.
+//! - Broker logger resources are empty, because this broker has no configurable loggers.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use milena_protocol::messages::describe_configs::{
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// Most configurations in one answer: those of 10,000 topics.
+/// Maximum number of configs in one response. This is enough for 10,000 topics.
 const ENTRIES_MAX: usize = 400_000;
 
 pub(crate) async fn handle(
@@ -42,13 +42,13 @@ pub(crate) async fn handle(
             entries_left = entries_left.checked_sub(described.len()).ok_or_else(too_many)?;
             Ok(described)
         });
-        let (configs, refusal) = match described {
+        let (configs, rejection) = match described {
             Ok(described) => (described.into_iter().map(|entry| entry.shown(&request)).collect(), None),
-            Err(refusal) => (Vec::new(), Some(refusal)),
+            Err(rejection) => (Vec::new(), Some(rejection)),
         };
         DescribeConfigsResult {
-            error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-            error_message: Some(refusal.map(Refusal::text).unwrap_or_default()),
+            error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+            error_message: Some(rejection.map(Refusal::text).unwrap_or_default()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             configs,
@@ -57,35 +57,35 @@ pub(crate) async fn handle(
     if request.resources.iter().any(|resource| ResourceType::from_code(resource.resource_type).is_none()) {
         return all_refused(&request);
     }
-    // A few bytes of request ask for many of response, so what is asked twice is answered once.
-    let mut seen = HashSet::new();
-    let mut wanted: Vec<&DescribeConfigsResource> = request.resources.iter().collect();
-    wanted.retain(|one| seen.insert((one.resource_type, &one.resource_name, &one.configuration_keys)));
-    DescribeConfigsResponse { results: wanted.into_iter().map(describe).collect(), ..Default::default() }
+    // Ignore duplicate entries, because a small request could otherwise cause a very large response.
+    let mut visited = HashSet::new();
+    let mut requested: Vec<&DescribeConfigsResource> = request.resources.iter().collect();
+    requested.retain(|one| visited.insert((one.resource_type, &one.resource_name, &one.configuration_keys)));
+    DescribeConfigsResponse { results: requested.into_iter().map(describe).collect(), ..Default::default() }
 }
 
-/// One resource of an unknown type fails the request.
+/// Returns an error for every resource. Used if any resource has an unknown type.
 fn all_refused(request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let refused = |resource: &DescribeConfigsResource| DescribeConfigsResult {
+    let reject = |resource: &DescribeConfigsResource| DescribeConfigsResult {
         error_code: ErrorCode::InvalidRequest.code(),
         error_message: Some("Unexpected resource type".into()),
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
         configs: Vec::new(),
     };
-    let results = request.resources.iter().map(refused).collect();
+    let results = request.resources.iter().map(reject).collect();
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
 fn too_many() -> Refusal {
-    let message = format!("More than {ENTRIES_MAX} configurations in one answer: ask for fewer resources.");
+    let message = format!("More than {ENTRIES_MAX} configurations in one response: request fewer resources.");
     Refusal::new(ErrorCode::PolicyViolation, message)
 }
 
-/// A key with everything that is known about its value, the value in effect first.
+/// A config key with its values from all sources. The effective value is first.
 struct Entry {
     key: &'static Key,
-    /// The key's name, with the prefix of a listener where it has one.
+    /// The key's name, including the listener prefix if it has one.
     name: ByteString,
     read_only: bool,
     found: Vec<Found>,
@@ -99,7 +99,7 @@ impl Entry {
     fn shown(self, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
         let Self { key, name, read_only, found } = self;
         let visible = |value: Option<String>| value.filter(|_| !key.is_sensitive()).map(ByteString::from);
-        // Values of the resource itself are shown parsed, those of brokers as they were written.
+        // Values set on the resource are reported in normalized form. Broker values are reported as they were written.
         let synonym = |found: Found| DescribeConfigsSynonym {
             name: found.name,
             source: found.source as i8,
@@ -128,12 +128,12 @@ impl Entry {
 fn describe(
     broker: &Broker,
     image: &MetadataImage,
-    wanted: &DescribeConfigsResource,
+    requested: &DescribeConfigsResource,
 ) -> Result<Vec<Entry>, Refusal> {
-    let name = &wanted.resource_name;
+    let name = &requested.resource_name;
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
-    let Some(kind) = ResourceType::from_code(wanted.resource_type) else {
-        return invalid(format!("Unsupported resource type: {}", wanted.resource_type));
+    let Some(kind) = ResourceType::from_code(requested.resource_type) else {
+        return invalid(format!("Unsupported resource type: {}", requested.resource_type));
     };
     let resource = ConfigResource::new(kind, name.clone());
     let layers = image.layers(broker.node_id, Some(&resource), &broker.config.properties);
@@ -157,7 +157,7 @@ fn describe(
             Vec::new()
         }
     };
-    let keys: BTreeSet<&ByteString> = wanted.configuration_keys.iter().flatten().collect();
+    let keys: BTreeSet<&ByteString> = requested.configuration_keys.iter().flatten().collect();
     entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
@@ -177,10 +177,10 @@ fn of_broker(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Vec<Ent
         let is_dynamic = |found: &Found| found.source == Source::DynamicDefaultBroker;
         let found = |key| only_cluster.broker(key).into_iter().filter(is_dynamic).collect();
         let set = set.map(|key| Entry::new(key, false, found(key)));
-        let mut of_listeners = of_listeners(&only_cluster);
-        of_listeners.iter_mut().for_each(|entry| entry.found.retain(is_dynamic));
-        of_listeners.retain(|entry| !entry.found.is_empty());
-        return Ok(set.chain(of_listeners).collect());
+        let mut per_listener = of_listeners(&only_cluster);
+        per_listener.iter_mut().for_each(|entry| entry.found.retain(is_dynamic));
+        per_listener.retain(|entry| !entry.found.is_empty());
+        return Ok(set.chain(per_listener).collect());
     }
     check_broker(broker, name)?;
     let entry = |key: &'static Key| Entry::new(key, !key.is_dynamic(), layers.broker(key));
@@ -194,7 +194,7 @@ fn of_listeners(layers: &Layers<'_>) -> Vec<Entry> {
     layers.of_listeners().into_iter().map(entry).collect()
 }
 
-/// Clients ask a broker about itself.
+/// Checks that `name` is this broker's id. A broker describes only its own configs.
 fn check_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
     let message = match name.parse::<i32>() {
         Ok(id) if id == broker.node_id.0 => return Ok(()),

@@ -1,8 +1,8 @@
-//! DescribeDelegationToken (key 41, versions 1-3): tokens with their secrets, those of some users or all.
+//! DescribeDelegationToken (key 41, versions 1-3): returns the tokens of the given users or of all users, with their secrets.
 //!
-//! - Owners, renewers and the requester see a token. Others need DESCRIBE on it or DESCRIBE_TOKENS on its owner; what a client may not
-//!   see is left out.
-//! - An empty list of owners has no tokens, `null` has all.
+//! - A token is visible to its owner, its renewers and its requester. Other clients need DESCRIBE on the token or DESCRIBE_TOKENS
+//!   on its owner. Tokens that the client may not see are omitted.
+//! - An empty list of owners matches no tokens. `null` matches all tokens.
 
 use std::sync::Arc;
 
@@ -24,27 +24,27 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {
-    let refused =
+    let reject =
         |code: ErrorCode| DescribeDelegationTokenResponse { error_code: code.code(), ..Default::default() };
     if !context.may_have_tokens() {
-        return refused(ErrorCode::DelegationTokenRequestNotAllowed);
+        return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let Some(secrets) = broker.config.security.tokens() else {
-        return refused(ErrorCode::DelegationTokenAuthDisabled);
+        return reject(ErrorCode::DelegationTokenAuthDisabled);
     };
     let owners = request.owners.map(|owners| {
         let text = |kind: &ByteString, name: &ByteString| ByteString::from(format!("{kind}:{name}"));
         owners.iter().map(|owner| text(&owner.principal_type, &owner.principal_name)).collect::<Vec<_>>()
     });
-    let is_wanted = |token: &&DelegationTokenRecord| {
+    let is_requested = |token: &&DelegationTokenRecord| {
         owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| is_of(token, owner)))
     };
     let image = broker.image_at(&context.listener);
-    let tokens = image.tokens().filter(is_wanted).map(|token| described(token, secrets));
+    let tokens = image.tokens().filter(is_requested).map(|token| described(token, secrets));
     DescribeDelegationTokenResponse { tokens: tokens.collect(), ..Default::default() }
 }
 
-/// Whether a token is of `user`, who owns it, asked for it, or may renew it.
+/// Returns true if `user` is the owner, the requester or a renewer of the token.
 fn is_of(token: &DelegationTokenRecord, user: &ByteString) -> bool {
     token.owner == *user || token.requester == *user || token.renewers.contains(user)
 }

@@ -1,8 +1,8 @@
 //! DescribeGroups (key 15, versions 0-6): state, members and assignments of groups.
 //!
-//! - Metadata of members and the protocol are shown while the group is stable, the assignment always.
-//! - An unknown group, and one of another type, is Dead, from version 6 on with GROUP_ID_NOT_FOUND (KIP-1043).
-//! - Version 3 may ask for the operations allowed on each group (KIP-430), version 4 shows group instance ids.
+//! - The member metadata and the protocol are returned only while the group is stable. The assignment is always returned.
+//! - An unknown group or a group of another type is reported as Dead. From version 6 it also gets GROUP_ID_NOT_FOUND (KIP-1043).
+//! - Version 3 adds the authorized operations of each group (KIP-430). Version 4 adds group instance ids.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ pub(crate) async fn handle(
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
-    // A few bytes of request ask for many of response, so what is asked twice is answered once.
-    let mut seen = BTreeSet::new();
-    for id in request.groups.into_iter().filter(|id| seen.insert(id.clone())) {
+    // Ignore duplicate entries, because a small request could otherwise cause a very large response.
+    let mut visited = BTreeSet::new();
+    for id in request.groups.into_iter().filter(|id| visited.insert(id.clone())) {
         let mut group = describe(broker, context, id).await;
         if request.include_authorized_operations && group.error_code == ErrorCode::None.code() {
             group.authorized_operations = authorized_operations::GROUP;
@@ -48,8 +48,8 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, id: ByteString
     DescribedGroup { group_id: id, error_code: error.code(), ..Default::default() }
 }
 
-fn unknown(context: &RequestContext, id: ByteString, why: &str) -> DescribedGroup {
-    let message = ByteString::from(format!("Group {id} {why}."));
+fn unknown(context: &RequestContext, id: ByteString, reason: &str) -> DescribedGroup {
+    let message = ByteString::from(format!("Group {id} {reason}."));
     let dead =
         DescribedGroup { group_id: id, group_state: ByteString::from_static("Dead"), ..Default::default() };
     if context.version < 6 {

@@ -1,12 +1,14 @@
 //! DescribeLogDirs (key 35, versions 1-5): the log directories, their volumes, and the size of the logs in them (KIP-113).
 //!
-//! - Topics null is every partition here; partitions that are not here are left out, as are topics without any.
-//! - A log's size is that of its segments, without indexes. It has no lag.
-//! - The copy of a log that moves to the directory is told as the future log, which is as far behind as it lacks offsets.
-//! - A directory that is full or failed carries KAFKA_STORAGE_ERROR; the sizes of the logs in a full one come all the same.
-//! - The metadata log is not a partition of a topic and is left out.
-//! - Versions: error code of the whole (3), total and usable bytes of the volume (4, KIP-827), whether the directory is
-//!   cordoned (5, KIP-1066).
+//! - A null topic list selects all partitions on this broker. Partitions that are not on this broker are omitted, and so are
+//!   topics without a partition here.
+//! - The size of a log is the size of its segments, without indexes. The lag of a current log is 0.
+//! - A log that is being moved into the directory is reported as a future log. Its lag is the number of offsets that remain to be
+//!   copied.
+//! - A full or failed directory has KAFKA_STORAGE_ERROR. A full directory still reports the sizes of its logs.
+//! - The metadata log is omitted because it is not a topic partition.
+//! - Version 3 adds a top-level error code, version 4 the total and usable bytes of the volume (KIP-827), and version 5 the
+//!   cordoned flag (KIP-1066).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +26,7 @@ use crate::request::Answer;
 use crate::request::RequestContext;
 use crate::runtime::task;
 
-/// Names and numbers of partitions; `None` for all of them.
+/// The requested topic names and partition indexes. `None` selects all partitions.
 type Wanted = Option<BTreeSet<(ByteString, i32)>>;
 
 pub(crate) async fn handle(
@@ -34,12 +36,12 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeLogDirsResponse> {
     let broker = broker.clone();
     let described = task::spawn_blocking(move || describe(&broker, request.topics)).await;
-    let Ok(results) = described else { return Answer::Close("DescribeLogDirs did not end".to_owned()) };
+    let Ok(results) = described else { return Answer::Close("DescribeLogDirs task failed".to_owned()) };
     Answer::Send(DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() })
 }
 
 fn describe(broker: &Broker, topics: Option<Vec<DescribableLogDirTopic>>) -> Vec<DescribeLogDirsResult> {
-    let wanted: Wanted = topics.map(|topics| {
+    let requested: Wanted = topics.map(|topics| {
         let partitions = |topic: DescribableLogDirTopic| {
             topic.partitions.into_iter().map(move |index| (topic.topic.clone(), index))
         };
@@ -48,39 +50,39 @@ fn describe(broker: &Broker, topics: Option<Vec<DescribableLogDirTopic>>) -> Vec
     let cordoned = broker.partitions.cordoned();
     let describe = |dir: &Arc<LogDir>| DescribeLogDirsResult {
         is_cordoned: cordoned.contains(&dir.id),
-        ..describe_one(broker, dir, &wanted)
+        ..describe_one(broker, dir, &requested)
     };
     broker.partitions.dirs().iter().map(describe).collect()
 }
 
-fn describe_one(broker: &Broker, dir: &LogDir, wanted: &Wanted) -> DescribeLogDirsResult {
-    let folder = absolute(&dir.folder);
-    let nothing =
-        DescribeLogDirsResult { log_dir: folder.to_string_lossy().as_ref().into(), ..Default::default() };
+fn describe_one(broker: &Broker, dir: &LogDir, requested: &Wanted) -> DescribeLogDirsResult {
+    let path = absolute(&dir.folder);
+    let empty =
+        DescribeLogDirsResult { log_dir: path.to_string_lossy().as_ref().into(), ..Default::default() };
     let error_code = dir.health.check_write().err().unwrap_or(ErrorCode::None).code();
     if !dir.is_online() {
-        return DescribeLogDirsResult { error_code, ..nothing };
+        return DescribeLogDirsResult { error_code, ..empty };
     }
-    match volume_bytes(&folder) {
+    match volume_bytes(&path) {
         Ok((total_bytes, usable_bytes)) => DescribeLogDirsResult {
             error_code,
-            topics: logs(broker, dir, wanted),
+            topics: logs(broker, dir, requested),
             total_bytes,
             usable_bytes,
-            ..nothing
+            ..empty
         },
         Err(error) => {
-            tracing::warn!(folder = %folder.display(), %error, "cannot look at the volume of a log directory");
-            DescribeLogDirsResult { error_code: ErrorCode::KafkaStorageError.code(), ..nothing }
+            tracing::warn!(path = %path.display(), %error, "cannot read the volume size of a log directory");
+            DescribeLogDirsResult { error_code: ErrorCode::KafkaStorageError.code(), ..empty }
         }
     }
 }
 
-fn logs(broker: &Broker, dir: &LogDir, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
+fn logs(broker: &Broker, dir: &LogDir, requested: &Wanted) -> Vec<DescribeLogDirsTopic> {
     let mut by_topic = BTreeMap::<ByteString, Vec<DescribeLogDirsPartition>>::new();
     for partition in broker.partitions.all() {
         let key = (partition.topic.clone(), partition.index.0);
-        if partition.is_in(dir) && wanted.as_ref().is_none_or(|wanted| wanted.contains(&key)) {
+        if partition.is_in(dir) && requested.as_ref().is_none_or(|requested| requested.contains(&key)) {
             by_topic.entry(key.0).or_default().push(DescribeLogDirsPartition {
                 partition_index: key.1,
                 partition_size: signed(partition.size_bytes()),
@@ -89,7 +91,7 @@ fn logs(broker: &Broker, dir: &LogDir, wanted: &Wanted) -> Vec<DescribeLogDirsTo
             continue;
         }
         let future = partition.future_log().filter(|future| std::ptr::eq(&*future.dir, dir));
-        if let Some(future) = future.filter(|_| wanted.as_ref().is_none_or(|wanted| wanted.contains(&key))) {
+        if let Some(future) = future.filter(|_| requested.as_ref().is_none_or(|requested| requested.contains(&key))) {
             by_topic.entry(key.0).or_default().push(DescribeLogDirsPartition {
                 partition_index: key.1,
                 partition_size: signed(future.size_bytes),

@@ -1,10 +1,10 @@
-//! DescribeProducers (key 61, version 0): the idempotent producers that a partition remembers (KIP-664).
+//! DescribeProducers (key 61, version 0): returns the idempotent producers that a partition has state for (KIP-664).
 //!
-//! - Every replica answers, not only the leader. A partition that is elsewhere is NOT_LEADER_OR_FOLLOWER.
-//! - A topic nobody knows is UNKNOWN_TOPIC_OR_PARTITION, a name no topic may have INVALID_TOPIC_EXCEPTION; both with a
+//! - Any replica responds, not only the leader. A partition that is not on this broker gets NOT_LEADER_OR_FOLLOWER.
+//! - An unknown topic gets UNKNOWN_TOPIC_OR_PARTITION, and an invalid name gets INVALID_TOPIC_EXCEPTION. Both errors have a
 //!   message.
-//! - The last sequence is -1 where the producer has no batch in its epoch, the transaction start -1 where none is open, the
-//!   coordinator epoch -1 before the first marker.
+//! - The last sequence is -1 if the producer has written no batch in its epoch. The transaction start offset is -1 if no
+//!   transaction is open. The coordinator epoch is -1 before the first marker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    // A few bytes of request ask for many of response, so what is asked twice is answered once.
-    let mut seen = BTreeSet::new();
+    // Ignore duplicate entries, because a small request could otherwise cause a very large response.
+    let mut visited = BTreeSet::new();
     let topic = |mut topic: TopicRequest| {
-        topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
-        let refusal = check(broker, &topic.name).err();
-        let partition = |index: &i32| match &refusal {
+        topic.partition_indexes.retain(|index| visited.insert((topic.name.clone(), *index)));
+        let rejection = check(broker, &topic.name).err();
+        let partition = |index: &i32| match &rejection {
             Some((code, message)) => {
                 PartitionResponse { error_message: Some(message.as_str().into()), ..failed(*index, *code) }
             }

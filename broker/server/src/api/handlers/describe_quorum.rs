@@ -1,9 +1,9 @@
-//! DescribeQuorum (key 55, versions 0-2): who leads the metadata quorum, and how far every replica is.
+//! DescribeQuorum (key 55, versions 0-2): returns the leader of the metadata quorum and the progress of each replica.
 //!
-//! - Answered by the leader; NOT_LEADER_OR_FOLLOWER elsewhere.
-//! - Version 1 adds when a replica fetched and was caught up last (KIP-836), version 2 directories, messages and the
-//!   addresses of the voters (KIP-853).
-//! - A topic that is not the metadata log is UNKNOWN_TOPIC_OR_PARTITION.
+//! - Only the leader handles the request. Other nodes respond with NOT_LEADER_OR_FOLLOWER.
+//! - Version 1 adds each replica's last fetch time and last caught-up time (KIP-836). Version 2 adds directory ids, error
+//!   messages and the voters' endpoints (KIP-853).
+//! - Any topic other than the metadata log gets UNKNOWN_TOPIC_OR_PARTITION.
 
 use std::sync::Arc;
 
@@ -23,10 +23,10 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    let asked = request.topics.iter().flat_map(|topic| {
+    let requested = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (&*topic.topic_name, partition.partition_index))
     });
-    let is_metadata = asked.eq([(METADATA_TOPIC, 0)]);
+    let is_metadata = requested.eq([(METADATA_TOPIC, 0)]);
     if !is_metadata {
         let topics = request.topics.into_iter().map(unknown).collect();
         return DescribeQuorumResponse { topics, ..DescribeQuorumResponse::default() };
@@ -40,7 +40,7 @@ pub(crate) async fn handle(
 fn unknown(topic: milena_protocol::messages::describe_quorum::RequestTopicData) -> ResponseTopicData {
     let code = ErrorCode::UnknownTopicOrPartition;
     let partition = |index| ResponsePartitionData { partition_index: index, ..failed(code) };
-    let partitions = topic.partitions.iter().map(|asked| partition(asked.partition_index)).collect();
+    let partitions = topic.partitions.iter().map(|requested| partition(requested.partition_index)).collect();
     ResponseTopicData { topic_name: topic.topic_name, partitions }
 }
 

@@ -1,8 +1,8 @@
 //! DescribeShareGroupOffsets (key 90, versions 0-1): the start offsets of share groups.
 //!
-//! - Without a list of topics the response has every partition that the group has a state for.
-//! - A partition without a start, and an unknown one, have offset -1.
-//! - Version 1 has the lag: the records from the start on that are not finished (KIP-1226).
+//! - If the request has no topic list, the response contains every partition for which the group has state.
+//! - An unknown partition, or a partition without a start offset, has offset -1.
+//! - Version 1 adds the lag: the number of records from the start offset whose delivery is not complete (KIP-1226).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,16 +27,16 @@ use crate::api::handlers::modern_groups::{PARTITIONS_AT_ONCE, check_enabled, ref
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// The timestamp with which ListOffsets asks for the high watermark.
+/// The ListOffsets timestamp that selects the high watermark.
 const LATEST: i64 = -1;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
-    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    let (mut visited, mut groups) = (BTreeSet::new(), Vec::new());
     for AskedGroup { group_id, topics } in request.groups {
-        if seen.insert(group_id.clone()) {
+        if visited.insert(group_id.clone()) {
             groups.push(match describe(broker, &group_id, topics).await {
                 Ok(topics) => Group { group_id, topics, ..Group::default() },
-                Err(refusal) => Group { group_id, ..refused!(Group, refusal) },
+                Err(rejection) => Group { group_id, ..refused!(Group, rejection) },
             });
         }
     }
@@ -46,15 +46,15 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
 async fn describe(
     broker: &Broker,
     group: &ByteString,
-    asked: Option<Vec<AskedTopic>>,
+    requested: Option<Vec<AskedTopic>>,
 ) -> Result<Vec<Topic>, Refusal> {
     check_enabled(broker, ModernType::Share)?;
-    let asked = match asked {
-        Some(asked) => asked,
+    let requested = match requested {
+        Some(requested) => requested,
         None => initialized(broker, group).await?,
     };
     let (image, mut topics) = (broker.image(), Vec::new());
-    for AskedTopic { topic_name, partitions } in asked {
+    for AskedTopic { topic_name, partitions } in requested {
         let topic = image.topic(&topic_name);
         let stored = topic.filter(|_| image.topic(SHARE_GROUP_STATE).is_some());
         let partitions = stream::iter(partitions).map(|partition_index| async move {
@@ -73,7 +73,7 @@ async fn describe(
 
 async fn initialized(broker: &Broker, group: &ByteString) -> Result<Vec<AskedTopic>, Refusal> {
     let partitions = match shared(broker, group, SharedStep::List).await {
-        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => return Ok(Vec::new()),
+        Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => return Ok(Vec::new()),
         listed => listed?,
     };
     let image = broker.image();
@@ -89,7 +89,7 @@ async fn partition(
     topic: Option<&TopicImage>,
     index: PartitionIndex,
 ) -> Result<Partition, ErrorCode> {
-    let Some((topic, placed)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
+    let Some((topic, partition_image)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
         return Ok(Partition { start_offset: -1, ..Partition::default() });
     };
     let stored = broker.shares.persister.summary(&ShareKey::new(group, (topic.id, index))).await?;
@@ -106,7 +106,7 @@ async fn partition(
     let topics = vec![ListOffsetsTopic { name: topic.name.clone(), partitions }];
     let listed = broker
         .channel
-        .send(placed.leader, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
+        .send(partition_image.leader, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
         .await;
     let end = listed
         .ok()

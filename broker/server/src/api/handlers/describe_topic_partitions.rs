@@ -1,12 +1,11 @@
 //! DescribeTopicPartitions (key 75, version 0): topics with their partitions, in pages (KIP-966).
 //!
-//! - Topics come in the order of their names; no names means all topics.
-//! - A page holds at most `response_partition_limit` partitions, bounded by `max.request.partition.size.limit`; the
-//!   cursor of the answer names the first partition of the next page.
-//! - The cursor of a request skips everything before it; it names one of the wanted topics.
-//! - Pages and cursors contain only topics that the client may describe. Other topics that it names are
-//!   TOPIC_AUTHORIZATION_FAILED.
-//! - Unknown topics are UNKNOWN_TOPIC_OR_PARTITION, impossible names INVALID_TOPIC_EXCEPTION.
+//! - Topics are sorted by name. An empty topic list selects all topics.
+//! - A page contains at most `response_partition_limit` partitions, bounded by `max.request.partition.size.limit`. The cursor in
+//!   the response points to the first partition of the next page.
+//! - The cursor in a request skips all earlier partitions. It must point to one of the requested topics.
+//! - Pages and cursors contain only topics that the client may describe. Other requested topics get TOPIC_AUTHORIZATION_FAILED.
+//! - Unknown topics get UNKNOWN_TOPIC_OR_PARTITION, and invalid names get INVALID_TOPIC_EXCEPTION.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,8 +31,8 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let most = broker.config.properties.int(&server::MAX_REQUEST_PARTITION_SIZE_LIMIT);
-    let limit = request.response_partition_limit.clamp(1, most.max(1));
+    let limit_max = broker.config.properties.int(&server::MAX_REQUEST_PARTITION_SIZE_LIMIT);
+    let limit = request.response_partition_limit.clamp(1, limit_max.max(1));
     if request.cursor.as_ref().is_some_and(|cursor| !is_valid(cursor, &request.topics)) {
         let topics = request.topics.into_iter().map(|topic| rejected(topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
@@ -64,13 +63,13 @@ fn rejected(name: ByteString, error: ErrorCode) -> DescribeTopicPartitionsRespon
     }
 }
 
-/// A cursor names one of the topics that are asked for.
+/// Returns true if the cursor points to one of the requested topics and its partition index is not negative.
 fn is_valid(cursor: &RequestCursor, topics: &[TopicRequest]) -> bool {
-    let is_wanted = topics.is_empty() || topics.iter().any(|topic| topic.name == cursor.topic_name);
-    is_wanted && cursor.partition_index >= 0
+    let is_requested = topics.is_empty() || topics.iter().any(|topic| topic.name == cursor.topic_name);
+    is_requested && cursor.partition_index >= 0
 }
 
-/// The first page of `names`, which are sorted and do not precede the cursor.
+/// Returns the first page of `names`, which must be sorted and must not precede the cursor.
 fn page(
     image: &MetadataImage,
     listener: &str,
@@ -79,10 +78,10 @@ fn page(
     limit: i32,
 ) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
-    let mut left = limit;
+    let mut remaining = limit;
     for name in names {
         let first = cursor.filter(|cursor| cursor.topic_name == name).map_or(0, |c| c.partition_index);
-        if left == 0 {
+        if remaining == 0 {
             response.next_cursor = Some(ResponseCursor { topic_name: name, partition_index: first });
             break;
         }
@@ -93,10 +92,10 @@ fn page(
         let partitions: Vec<_> = topic
             .partitions()
             .filter(|(index, _)| index.0 >= first)
-            .take(left.unsigned_abs() as usize)
+            .take(remaining.unsigned_abs() as usize)
             .map(|(index, partition)| describe(image, listener, index, partition))
             .collect();
-        left -= i32::try_from(partitions.len()).unwrap_or(left);
+        remaining -= i32::try_from(partitions.len()).unwrap_or(remaining);
         let next = partitions.last().map_or(first, |last| last.partition_index + 1);
         response.topics.push(topic_of(topic, partitions));
         if next < topic.partition_count() {
@@ -198,12 +197,12 @@ mod tests {
         loop {
             let start = cursor.as_ref().map_or("", |cursor| &*cursor.topic_name);
             let rest = names.iter().filter(|name| **name >= start).map(|name| ByteString::from(*name));
-            let answer = page(&image, "PLAINTEXT", rest, cursor.as_ref(), limit);
+            let response = page(&image, "PLAINTEXT", rest, cursor.as_ref(), limit);
             let topic = |topic: &DescribeTopicPartitionsResponseTopic| {
                 (topic.name.clone().unwrap().to_string(), topic.partitions.len())
             };
-            pages.push(answer.topics.iter().map(topic).collect());
-            let Some(next) = answer.next_cursor else { return pages };
+            pages.push(response.topics.iter().map(topic).collect());
+            let Some(next) = response.next_cursor else { return pages };
             cursor =
                 Some(RequestCursor { topic_name: next.topic_name, partition_index: next.partition_index });
         }

@@ -1,6 +1,7 @@
-//! DescribeTransactions (key 65, version 0): transactional ids as they stand (KIP-664).
+//! DescribeTransactions (key 65, version 0): returns the current state of transactional ids (KIP-664).
 //!
-//! Only the coordinator of an id answers; another broker is NOT_COORDINATOR. An unknown id is TRANSACTIONAL_ID_NOT_FOUND.
+//! Only the coordinator of an id can describe it; other brokers return NOT_COORDINATOR. An unknown id gets
+//! TRANSACTIONAL_ID_NOT_FOUND.
 
 use std::sync::Arc;
 

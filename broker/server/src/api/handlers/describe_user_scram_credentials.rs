@@ -1,7 +1,8 @@
-//! DescribeUserScramCredentials (key 50, version 0): which users have a password, by which mechanisms (KIP-554).
+//! DescribeUserScramCredentials (key 50, version 0): lists the users that have SCRAM credentials, with their mechanisms
+//! (KIP-554).
 //!
-//! - Mechanism and iterations are told, and nothing of the password.
-//! - No users, or an empty list, ask for all. RESOURCE_NOT_FOUND and DUPLICATE_RESOURCE for each user by itself.
+//! - The response contains the mechanism and the iteration count, but nothing derived from the password.
+//! - A null or empty user list selects all users. RESOURCE_NOT_FOUND and DUPLICATE_RESOURCE are reported per user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,15 +27,15 @@ pub(crate) async fn handle(
         let info = CredentialInfo { mechanism: credential.mechanism, iterations: credential.iterations };
         known.entry(credential.name.clone()).or_default().push(info);
     }
-    let mut wanted: BTreeMap<_, usize> = BTreeMap::new();
+    let mut requested: BTreeMap<_, usize> = BTreeMap::new();
     for user in request.users.into_iter().flatten() {
-        *wanted.entry(user.name).or_default() += 1;
+        *requested.entry(user.name).or_default() += 1;
     }
-    if wanted.is_empty() {
-        wanted = known.keys().map(|user| (user.clone(), 1)).collect();
+    if requested.is_empty() {
+        requested = known.keys().map(|user| (user.clone(), 1)).collect();
     }
-    let results = wanted.into_iter().map(|(user, times)| {
-        let refused = |code: ErrorCode, message: String| DescribeUserScramCredentialsResult {
+    let results = requested.into_iter().map(|(user, times)| {
+        let reject = |code: ErrorCode, message: String| DescribeUserScramCredentialsResult {
             user: user.clone(),
             error_code: code.code(),
             error_message: Some(message.into()),
@@ -43,14 +44,14 @@ pub(crate) async fn handle(
         match known.remove(&user) {
             _ if times > 1 => {
                 let reason = "Cannot describe SCRAM credentials for the same user twice in a single request";
-                refused(ErrorCode::DuplicateResource, format!("{reason}: {user}"))
+                reject(ErrorCode::DuplicateResource, format!("{reason}: {user}"))
             }
             Some(credential_infos) => {
                 DescribeUserScramCredentialsResult { user, credential_infos, ..Default::default() }
             }
             None => {
                 let reason = "Attempt to describe a user credential that does not exist";
-                refused(ErrorCode::ResourceNotFound, format!("{reason}: {user}"))
+                reject(ErrorCode::ResourceNotFound, format!("{reason}: {user}"))
             }
         }
     });

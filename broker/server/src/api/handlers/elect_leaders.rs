@@ -1,9 +1,9 @@
-//! ElectLeaders (key 43, versions 0-2): leaders are elected anew.
+//! ElectLeaders (key 43, versions 0-2): triggers leader elections.
 //!
-//! - A preferred election makes the first replica the leader, if it is in sync; an unclean one finds a leader for what
-//!   nobody leads, with losses if it must be. ELECTION_NOT_NEEDED where the leader is the wanted one.
-//! - Without partitions every one there is; those that need no election are not told of.
-//! - Version 0 knows preferred elections only. REQUEST_TIMED_OUT after `timeout_ms`.
+//! - A preferred election makes the first replica the leader if it is in sync. An unclean election elects a leader for a
+//!   leaderless partition, even if records are lost. ELECTION_NOT_NEEDED if the partition already has a suitable leader.
+//! - A null partition list selects all partitions. The response then omits those that need no election.
+//! - Version 0 supports only preferred elections. REQUEST_TIMED_OUT after `timeout_ms`.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(crate) async fn handle(
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let ElectLeadersRequest { election_type, topic_partitions, timeout_ms } = request;
-    let named = topic_partitions.clone().unwrap_or_default();
+    let requested = topic_partitions.clone().unwrap_or_default();
     let elect = ElectLeaders { election_type, topics: topic_partitions };
     match broker.quorum.submit_within(elect, timeout_ms).await.flatten() {
         Ok(topics) => {
@@ -35,28 +35,28 @@ pub(crate) async fn handle(
                 ..Default::default()
             }
         }
-        Err(refusal) => ElectLeadersResponse {
-            error_code: refusal.code.code(),
-            replica_election_results: named.into_iter().map(|topic| refused(topic, &refusal)).collect(),
+        Err(rejection) => ElectLeadersResponse {
+            error_code: rejection.code.code(),
+            replica_election_results: requested.into_iter().map(|topic| refused(topic, &rejection)).collect(),
             ..Default::default()
         },
     }
 }
 
-/// Version 0 has no error but those of partitions.
-fn refused(topic: TopicPartitions, refusal: &Refusal) -> ReplicaElectionResult {
-    let refused = |index| result((PartitionIndex(index), Err(refusal.clone())));
+/// Sets the error on every partition of the topic, because version 0 has no top-level error code.
+fn refused(topic: TopicPartitions, rejection: &Refusal) -> ReplicaElectionResult {
+    let reject = |index| result((PartitionIndex(index), Err(rejection.clone())));
     ReplicaElectionResult {
         topic: topic.topic,
-        partition_result: topic.partitions.into_iter().map(refused).collect(),
+        partition_result: topic.partitions.into_iter().map(reject).collect(),
     }
 }
 
 fn result((index, result): (PartitionIndex, Result<(), Refusal>)) -> PartitionResult {
-    let refusal = result.err();
+    let rejection = result.err();
     PartitionResult {
         partition_id: index.0,
-        error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-        error_message: refusal.map(Refusal::text),
+        error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+        error_message: rejection.map(Refusal::text),
     }
 }

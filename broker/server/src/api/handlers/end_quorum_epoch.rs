@@ -1,8 +1,8 @@
-//! EndQuorumEpoch (key 54, versions 0-1, controller listener): the leader of the metadata quorum gives up, and says who
-//! should follow it.
+//! EndQuorumEpoch (key 54, versions 0-1, controller listener): the leader of the metadata quorum resigns and lists its preferred
+//! successors.
 //!
-//! - The first of those it names stands at once, the others later and later.
-//! - Version 1 names directories, and where the leader is reached (KIP-853).
+//! - The first successor starts an election immediately. The others wait for increasing delays.
+//! - Version 1 adds directory ids and the leader's endpoints (KIP-853).
 //!
 //! Source: KIP-595.
 
@@ -28,10 +28,10 @@ pub(crate) async fn handle(
     let Some((leader, epoch, successors, endpoints)) = wire::from_end_request(request) else {
         return failed(ErrorCode::InvalidRequest);
     };
-    let asked = PeerRequest::EndEpoch { leader, epoch, successors, endpoints };
-    match broker.quorum.ask_replica(asked).await {
-        Some(PeerAnswer::Plain(answer)) => {
-            wire::end_response(&answer, &broker.config.controller_listener_name())
+    let peer_request = PeerRequest::EndEpoch { leader, epoch, successors, endpoints };
+    match broker.quorum.ask_replica(peer_request).await {
+        Some(PeerAnswer::Plain(response)) => {
+            wire::end_response(&response, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),
     }

@@ -1,10 +1,11 @@
 //! EndTxn (key 26, versions 0-5): commit or abort a transaction.
 //!
-//! - The answer comes once the decision is in the log of the coordinator. Markers follow it into every partition; until they
-//!   are there, the next transaction of the id meets CONCURRENT_TRANSACTIONS.
-//! - Version 5 is version 2 of the protocol: the answer has the producer and epoch of the next transaction (KIP-890).
+//! - The response is sent when the decision is in the coordinator's log. The coordinator then writes markers to every partition.
+//!   Until all markers are written, the next transaction of the same id gets CONCURRENT_TRANSACTIONS.
+//! - API version 5 uses transaction version 2: the response contains the producer id and epoch for the next transaction
+//!   (KIP-890).
 //!
-//! Up to version 1 PRODUCER_FENCED is INVALID_PRODUCER_EPOCH.
+//! Up to version 1, PRODUCER_FENCED is returned as INVALID_PRODUCER_EPOCH.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: EndTxnRequest,
 ) -> EndTxnResponse {
-    let end = |fresh| End {
+    let end = |fresh_id| End {
         id: request.transactional_id.clone(),
         producer: Producer {
             id: ProducerId(request.producer_id),
@@ -29,7 +30,7 @@ pub(crate) async fn handle(
         },
         is_commit: request.committed,
         version: if context.version >= 5 { VERSION_WITH_EPOCHS } else { 0 },
-        fresh,
+        fresh: fresh_id,
     };
     match transactions::producer(broker, &request.transactional_id, end).await {
         Ok(next) => EndTxnResponse {

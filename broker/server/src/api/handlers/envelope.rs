@@ -1,9 +1,10 @@
-//! Envelope (key 58, version 0, controller listener): a request that a client sent to a broker (KIP-590).
+//! Envelope (key 58, version 0, controller listener): a client request that a broker has forwarded (KIP-590).
 //!
-//! - Holds the whole request, header included, the client's principal and its address; the answer holds the whole response.
-//! - NOT_CONTROLLER where this process is not the active controller: the broker asks the next one.
-//! - INVALID_REQUEST for an API that brokers do not forward and for an address that is none,
-//!   PRINCIPAL_DESERIALIZATION_FAILURE for a principal that cannot be read, UNSUPPORTED_VERSION for a request that cannot.
+//! - The Envelope contains the whole request with its header, and the client's principal and address. The response contains the
+//!   whole inner response.
+//! - NOT_CONTROLLER if this process is not the active controller. The broker then tries the next controller.
+//! - INVALID_REQUEST for an API that brokers do not forward, or for an invalid address.
+//! - PRINCIPAL_DESERIALIZATION_FAILURE if the principal cannot be decoded. UNSUPPORTED_VERSION if the request cannot be decoded.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -48,11 +49,11 @@ async fn answer(
     if !dispatch::is_forwarded(frame.key) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let (listener, heard) = (context.listener.clone(), context.heard.clone());
+    let (listener, heartbeat_source) = (context.listener.clone(), context.heard.clone());
     let session = Session::forwarded(principal);
-    // The broker that has the client's connection mutes it.
+    // The forwarding broker holds the client's connection, so that broker mutes it when the client is throttled.
     let meter = Meter::default();
-    let origin = Origin { peer: SocketAddr::new(address, 0), listener, session, heard, meter };
+    let origin = Origin { peer: SocketAddr::new(address, 0), listener, session, heard: heartbeat_source, meter };
     let response = dispatch::dispatch(broker, &origin, Turn::default(), frame)
         .map_err(|_| ErrorCode::UnsupportedVersion)?;
     let response = response.await.ok().flatten().ok_or(ErrorCode::UnknownServerError)?;

@@ -1,6 +1,6 @@
-//! ExpireDelegationToken (key 40, versions 1-2): a token ends earlier, or at once where the period is negative.
+//! ExpireDelegationToken (key 40, versions 1-2): makes a token expire earlier, or immediately if the period is negative.
 //!
-//! The same errors as of RenewDelegationToken. A token that has expired can still be removed.
+//! The errors are the same as for RenewDelegationToken. An expired token can still be removed.
 
 use std::sync::Arc;
 
@@ -18,20 +18,20 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ExpireDelegationTokenRequest,
 ) -> ExpireDelegationTokenResponse {
-    let refused = |code: ErrorCode| ExpireDelegationTokenResponse {
+    let reject = |code: ErrorCode| ExpireDelegationTokenResponse {
         error_code: code.code(),
         expiry_timestamp_ms: NEVER,
         ..Default::default()
     };
     if !context.may_have_tokens() {
-        return refused(ErrorCode::DelegationTokenRequestNotAllowed);
+        return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    if let Some(answer) = forward(broker, context, &request).await {
-        return answer;
+    if let Some(response) = forward(broker, context, &request).await {
+        return response;
     }
     let (token_id, period_ms) = match find(broker, request.hmac).await {
         Ok(id) => (id, request.expiry_time_period_ms),
-        Err(code) => return refused(code),
+        Err(code) => return reject(code),
     };
     let requester = context.principal.to_string().into();
     let expired = broker.quorum.submit(ExpireToken { token_id, requester, period_ms }).await;
@@ -39,6 +39,6 @@ pub(crate) async fn handle(
         Ok(expiry_timestamp_ms) => {
             ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }
         }
-        Err(refusal) => refused(refusal.code),
+        Err(rejection) => reject(rejection.code),
     }
 }

@@ -1,22 +1,24 @@
-//! Fetch (key 1, versions 4-18): committed batches, at once or when enough have come.
+//! Fetch (key 1, versions 4-18): returns committed record batches, immediately or when enough bytes are available.
 //!
-//! - Answers at once with `min_bytes` of records, an error of any partition there is, records that end with their segment
-//!   while more follow, or without waiting time; otherwise waits for appends, at most `max_wait_ms` and [`MAX_WAIT`].
-//!   A partition that nobody knows holds nothing up and hurries nothing, as long as another is asked for.
-//! - Whole batches only. The first batch of the answer comes even above `max_bytes` and `partition_max_bytes`, so that a
-//!   reader always moves on; records are never null. `fetch.max.bytes` of the broker bounds an answer too.
-//! - Records are slices of segment files until the socket.
-//! - Topics are named by id from version 13 on (KIP-516); epochs are checked before offsets (KIP-320); a diverging log
-//!   is told where it parts (version 12, KIP-595); version 16 names a new leader (KIP-951).
-//! - A reader with a session names only what it asks anew, and is told only what changed (version 7, KIP-227;
-//!   `milena_core::fetch_session`). A topic of the session that was deleted and made again under its name has
-//!   INCONSISTENT_TOPIC_ID. Without a session, every partition asked for is answered.
-//! - `read_committed` reads up to the last stable offset and is told the aborted transactions (KIP-98).
-//! - A replica id makes the reader a follower: it reads up to the log end, the offset it asks for says what it has (once,
-//!   when the request comes), and `fetch.max.bytes` does not bound it. Its epoch comes with version 15 (KIP-903).
-//! - A client above its `consumer_byte_rate` gets an empty answer, which keeps its session, and asks again later (KIP-219).
-//! - Followers answer consumers from version 11 on, up to their own high watermark. With
-//!   `replica.selector.class=...RackAwareReplicaSelector` a leader sends a consumer to a replica in its rack (KIP-392).
+//! - The response is immediate if `min_bytes` of records are available, a known partition has an error, a read stops at the end
+//!   of a segment while more records follow, or the wait time is zero. Otherwise the request waits for appends, at most
+//!   `max_wait_ms` and [`MAX_WAIT`]. An unknown partition does not affect the wait if the request also lists a known partition.
+//! - Only whole batches are returned. The first batch of the response may exceed `max_bytes` and `partition_max_bytes`, so that a
+//!   reader always makes progress. Records are never null. The broker's `fetch.max.bytes` also limits the response.
+//! - Records remain slices of segment files until they are written to the socket.
+//! - From version 13, topics are identified by id (KIP-516). Epochs are checked before offsets (KIP-320). From version 12, a
+//!   reader with a diverging log gets the divergence offset (KIP-595). Version 16 reports the new leader (KIP-951).
+//! - With a fetch session, the request lists only changed partitions, and so does the response (version 7, KIP-227;
+//!   `milena_core::fetch_session`). A topic in the session that was deleted and recreated with the same name gets
+//!   INCONSISTENT_TOPIC_ID. Without a session, the response contains every requested partition.
+//! - `read_committed` reads up to the last stable offset and also gets the aborted transactions (KIP-98).
+//! - A request with a replica id comes from a follower. A follower reads up to the log end offset, and `fetch.max.bytes` does not
+//!   apply. The leader records the fetch offset as the follower's position once, when the request arrives. Version 15 adds the
+//!   follower's broker epoch (KIP-903).
+//! - A client that exceeds its `consumer_byte_rate` gets an empty response. It keeps its session and retries later (KIP-219).
+//! - From version 11, followers serve consumers up to their own high watermark. With
+//!   `replica.selector.class=...RackAwareReplicaSelector`, the leader redirects a consumer to a replica in the consumer's rack
+//!   (KIP-392).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +46,7 @@ mod wait;
 
 use preferred::Selector;
 
-/// The longest a request waits for records, whatever it asks for.
+/// Upper limit for the time that a request waits for records, regardless of `max_wait_ms`.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(5 * 60);
 const READ_COMMITTED: i8 = 1;
 const CONSUMER: i32 = -1;
@@ -59,15 +61,15 @@ pub(crate) async fn handle(
     if context.listener.is_controller {
         return fetch_metadata::handle(broker, context, request).await;
     }
-    let turn = match session::begin(broker, context, &request) {
-        Ok(turn) => turn,
+    let session_fetch = match session::begin(broker, context, &request) {
+        Ok(session_fetch) => session_fetch,
         Err(code) => return FetchResponse { error_code: code.code(), ..FetchResponse::default() },
     };
-    let fetch = Fetch::of(broker, context, &request, &turn);
+    let fetch = Fetch::of(broker, context, &request, &session_fetch);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let results = fetch.wait_for_records(Instant::now() + wait).await;
     if let Err(throttle_time_ms) = broker.quotas.fetched(context, fetch.consumed_bytes(&results)) {
-        let Finished { error, session_id, .. } = session::postpone(broker, &turn);
+        let Finished { error, session_id, .. } = session::postpone(broker, &session_fetch);
         return FetchResponse {
             throttle_time_ms,
             error_code: error.code(),
@@ -76,31 +78,31 @@ pub(crate) async fn handle(
         };
     }
     fetch.count(&results);
-    let finished = session::finish(broker, &turn, &results);
-    let told = turn.partitions.into_iter().zip(results).zip(finished.is_told);
-    let told = told.filter_map(|(answered, is_told)| is_told.then_some(answered));
+    let finished = session::finish(broker, &session_fetch, &results);
+    let included = session_fetch.partitions.into_iter().zip(results).zip(finished.is_told);
+    let included = included.filter_map(|(result, is_included)| is_included.then_some(result));
     FetchResponse {
         error_code: finished.error.code(),
         session_id: finished.session_id,
-        ..respond(broker, context, told, request.isolation_level == READ_COMMITTED)
+        ..respond(broker, context, included, request.isolation_level == READ_COMMITTED)
     }
 }
 
-/// What is asked of one partition, and the partition if it is here.
+/// The read parameters for one partition, and the partition if it is on this broker.
 struct Wanted {
     found: Result<Arc<Partition>, ErrorCode>,
     read: ReadRequest,
-    /// Of a follower: where its log starts.
+    /// The follower's log start offset. Unused for consumers.
     log_start: Offset,
 }
 
-/// Who asks.
+/// The type of client that fetches.
 enum Reader {
     Consumer(Option<Selector>),
     Follower(FollowerId),
 }
 
-/// What is asked in all, in the order of the request.
+/// A fetch in progress. The partitions are in request order.
 struct Fetch<'a> {
     broker: &'a Broker,
     reader: Reader,
@@ -112,25 +114,25 @@ struct Fetch<'a> {
 type Results = Vec<Result<Read, ErrorCode>>;
 
 impl<'a> Fetch<'a> {
-    fn of(broker: &'a Broker, context: &RequestContext, request: &FetchRequest, turn: &Turn) -> Self {
+    fn of(broker: &'a Broker, context: &RequestContext, request: &FetchRequest, session_fetch: &Turn) -> Self {
         let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
         let replica_id = session::replica_id(context.version, request);
         let is_follower = replica_id >= 0;
         let access = Access::of(broker, context, "Fetch").filter(|_| !is_follower);
-        let found = |wanted: &Asked| -> Result<Arc<Partition>, ErrorCode> {
-            let PartitionKey { topic, topic_id, partition } = &wanted.key;
+        let found = |requested: &Asked| -> Result<Arc<Partition>, ErrorCode> {
+            let PartitionKey { topic, topic_id, partition } = &requested.key;
             if let Some(access) = &access {
                 let checked = access.check_topic(Operation::Read, topic, topic_id.0);
-                checked.map_err(|code| gone(broker, wanted, code))?;
+                checked.map_err(|code| gone(broker, requested, code))?;
             }
             match context.version {
                 13.. => {
-                    broker.partitions.of_id(*topic_id, *partition).map_err(|code| gone(broker, wanted, code))
+                    broker.partitions.of_id(*topic_id, *partition).map_err(|code| gone(broker, requested, code))
                 }
                 _ => broker.partitions.of(topic, *partition),
             }
         };
-        let wanted = turn.partitions.iter();
+        let requested = session_fetch.partitions.iter();
         let isolation = match request.isolation_level {
             _ if is_follower => Isolation::LogEnd,
             READ_COMMITTED => Isolation::Committed,
@@ -151,11 +153,11 @@ impl<'a> Fetch<'a> {
             } else {
                 Reader::Consumer(Selector::of(broker, context, &request.rack_id))
             },
-            wanted: wanted
-                .map(|wanted| Wanted {
-                    found: found(wanted),
-                    read: ReadRequest { isolation, leader_only, ..read_request(&wanted.asked) },
-                    log_start: Offset(wanted.asked.log_start_offset),
+            wanted: requested
+                .map(|requested| Wanted {
+                    found: found(requested),
+                    read: ReadRequest { isolation, leader_only, ..read_request(&requested.asked) },
+                    log_start: Offset(requested.asked.log_start_offset),
                 })
                 .collect(),
             bytes_min: bytes(request.min_bytes).min(bytes_max),
@@ -163,17 +165,17 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    /// `is_new` as long as nobody was told yet what a follower has.
+    /// Reads all partitions. `is_new` is true for the first read of a request, which also records the follower's position.
     fn read(&self, is_new: bool) -> Results {
         let (mut left, mut is_first) = (self.bytes_max, true);
-        let read = |wanted: &Wanted| {
-            let partition = wanted.found.as_ref().map_err(|code| *code)?;
-            let is_held = self.is_held(partition);
-            let bytes_max = if is_held { 0 } else { wanted.read.bytes_max.min(left) };
-            let request = ReadRequest { bytes_max, at_least_one: is_first && !is_held, ..wanted.read };
+        let read = |target: &Wanted| {
+            let partition = target.found.as_ref().map_err(|code| *code)?;
+            let is_throttled = self.is_held(partition);
+            let bytes_max = if is_throttled { 0 } else { target.read.bytes_max.min(left) };
+            let request = ReadRequest { bytes_max, at_least_one: is_first && !is_throttled, ..target.read };
             let read = match &self.reader {
                 Reader::Follower(follower) if is_new => {
-                    self.read_for(*follower, partition, &request, wanted.log_start)?
+                    self.read_for(*follower, partition, &request, target.log_start)?
                 }
                 Reader::Consumer(Some(selector)) => selector.read(partition, &request)?,
                 _ => partition.read(&request)?,
@@ -199,7 +201,7 @@ impl<'a> Fetch<'a> {
         Ok(read)
     }
 
-    /// A follower that is behind, of a throttled partition, waits while too much is sent.
+    /// Returns true if the reader is an out-of-sync follower of a throttled partition and the replication quota is exceeded.
     fn is_held(&self, partition: &Partition) -> bool {
         let Reader::Follower(follower) = &self.reader else { return false };
         partition.is_throttled_leader()
@@ -207,7 +209,7 @@ impl<'a> Fetch<'a> {
             && !partition.is_in_sync(follower.node)
     }
 
-    /// What counts against a quota.
+    /// Returns the number of bytes that count against the consumer's quota.
     fn consumed_bytes(&self, results: &Results) -> usize {
         match self.reader {
             Reader::Consumer(_) => results.iter().flatten().map(|read| read.records.len()).sum(),
@@ -217,8 +219,8 @@ impl<'a> Fetch<'a> {
 
     fn count(&self, results: &Results) {
         let is_follower = matches!(self.reader, Reader::Follower(_));
-        for (wanted, result) in self.wanted.iter().zip(results) {
-            let Ok(partition) = &wanted.found else { continue };
+        for (target, result) in self.wanted.iter().zip(results) {
+            let Ok(partition) = &target.found else { continue };
             if is_follower {
                 if partition.is_throttled_leader() {
                     self.broker.throttles.leader.record(result.as_ref().map_or(0, |read| read.records.len()));
@@ -233,7 +235,7 @@ impl<'a> Fetch<'a> {
 fn read_request(partition: &FetchPartition) -> ReadRequest {
     ReadRequest {
         offset: Offset(partition.fetch_offset),
-        // Any negative epoch says that the reader knows none.
+        // Any negative value means that the reader has no leader epoch.
         current_leader_epoch: LeaderEpoch(partition.current_leader_epoch.max(LeaderEpoch::NONE.0)),
         last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
         bytes_max: usize::try_from(partition.partition_max_bytes).unwrap_or(0),
@@ -243,30 +245,30 @@ fn read_request(partition: &FetchPartition) -> ReadRequest {
     }
 }
 
-/// A topic whose name the session knows, unlike the image its id: it was deleted, and perhaps made again.
-fn gone(broker: &Broker, wanted: &Asked, code: ErrorCode) -> ErrorCode {
-    match &wanted.name {
+/// Refines UNKNOWN_TOPIC_ID if the session has the topic's name. Such a topic was deleted, and possibly recreated.
+fn gone(broker: &Broker, target: &Asked, code: ErrorCode) -> ErrorCode {
+    match &target.name {
         Some(name) if code == ErrorCode::UnknownTopicId => match broker.image().topic(name) {
-            Some(topic) if topic.partition(wanted.key.partition).is_some() => ErrorCode::InconsistentTopicId,
+            Some(topic) if topic.partition(target.key.partition).is_some() => ErrorCode::InconsistentTopicId,
             _ => ErrorCode::UnknownTopicOrPartition,
         },
         _ => code,
     }
 }
 
-/// The answers of the partitions, in order; neighbours of one topic share an entry.
+/// Builds the response with the partitions in order. Consecutive partitions of one topic share a topic entry.
 fn respond(
     broker: &Broker,
     context: &RequestContext,
-    told: impl Iterator<Item = (Asked, Result<Read, ErrorCode>)>,
+    results: impl Iterator<Item = (Asked, Result<Read, ErrorCode>)>,
     read_committed: bool,
 ) -> FetchResponse {
     let image = broker.image();
     let (mut leaders, mut responses) = (Vec::new(), Vec::<FetchableTopicResponse>::new());
-    for (wanted, result) in told {
-        let PartitionKey { topic, topic_id, partition } = wanted.key;
+    for (target, result) in results {
+        let PartitionKey { topic, topic_id, partition } = target.key;
         let mut data = answer(partition, result, read_committed);
-        let name = wanted.name.filter(|_| is_moved(data.error_code));
+        let name = target.name.filter(|_| is_moved(data.error_code));
         let moved = name.and_then(|name| image.partition(&name, partition));
         if let Some(moved) = moved.filter(|moved| moved.leader != NodeId::NONE) {
             leaders.push(moved.leader);
@@ -328,7 +330,7 @@ fn answer(partition: PartitionIndex, result: Result<Read, ErrorCode>, read_commi
         Err(code) => PartitionData {
             error_code: code.code(),
             high_watermark: -1,
-            // Empty where the partition is unknown or forbidden, null where it could not be read.
+            // Empty if the partition is unknown or not authorized, and null if the read failed.
             aborted_transactions: (is_unknown(code) || code == ErrorCode::TopicAuthorizationFailed)
                 .then(Vec::new),
             records: Some(Records::EMPTY),

@@ -1,10 +1,12 @@
-//! Fetch (key 1) on the controller listener: the metadata log, for the other replicas of the quorum and for observers.
+//! Fetch (key 1) on the controller listener: serves the metadata log to the other voters and to observers.
 //!
-//! - Only the leader serves it: NOT_LEADER_OR_FOLLOWER with the leader's address elsewhere.
-//! - Flushed batches beyond the end of the asking log, committed or not; without any, the answer waits until there are some,
-//!   or until the high watermark is beyond the one the replica knows (version 18, KIP-1166), at most `max_wait_ms`.
-//! - A log that parts from the leader's is told where (KIP-595), one that ends before it which snapshot to fetch (KIP-630).
-//! - What a replica asks for says what it has on its disk: the leader counts by it what is committed.
+//! - Only the leader serves it. Other nodes respond with NOT_LEADER_OR_FOLLOWER and the leader's address.
+//! - The response contains the flushed batches after the replica's log end, committed or not. If there are none, the request
+//!   waits until new batches arrive or the high watermark exceeds the one that the replica reported (version 18, KIP-1166), at
+//!   most `max_wait_ms`.
+//! - A replica whose log diverges gets the divergence offset (KIP-595). A replica whose log ends before the leader's log starts
+//!   gets the id of the snapshot to fetch (KIP-630).
+//! - The fetch offset shows how much of the log the replica has on disk. The leader uses it to advance the high watermark.
 
 use std::sync::Arc;
 
@@ -25,17 +27,17 @@ pub(crate) async fn handle(
     if !broker.is_this_cluster(request.cluster_id.as_deref()) {
         return failed(ErrorCode::InconsistentClusterId);
     }
-    let Some(asked) = wire::from_fetch_request(request, context.version) else {
+    let Some(requested) = wire::from_fetch_request(request, context.version) else {
         return failed(ErrorCode::InvalidRequest);
     };
     let listener = broker.config.controller_listener_name();
-    match broker.quorum.ask_replica(PeerRequest::Fetch(asked)).await {
-        Some(PeerAnswer::Fetch { answer, high_watermark, content }) => {
-            wire::fetch_response(&answer, high_watermark, content, (Offset::NONE, &listener))
+    match broker.quorum.ask_replica(PeerRequest::Fetch(requested)).await {
+        Some(PeerAnswer::Fetch { answer: response, high_watermark, content }) => {
+            wire::fetch_response(&response, high_watermark, content, (Offset::NONE, &listener))
         }
-        Some(PeerAnswer::Plain(answer)) => {
-            let nothing = FetchContent::Records(bytes::Bytes::new());
-            wire::fetch_response(&answer, Offset::NONE, nothing, (Offset::NONE, &listener))
+        Some(PeerAnswer::Plain(response)) => {
+            let empty = FetchContent::Records(bytes::Bytes::new());
+            wire::fetch_response(&response, Offset::NONE, empty, (Offset::NONE, &listener))
         }
         _ => failed(ErrorCode::BrokerNotAvailable),
     }

@@ -1,8 +1,9 @@
-//! FetchSnapshot (key 59, versions 0-1, controller listener): a piece of a snapshot of the metadata log.
+//! FetchSnapshot (key 59, versions 0-1, controller listener): returns a chunk of a metadata snapshot.
 //!
-//! - Only the leader serves it. A snapshot that is gone is SNAPSHOT_NOT_FOUND, a position behind its end
-//!   POSITION_OUT_OF_RANGE; the one that only names the first voters is fetched by nobody.
-//! - Pieces are at most `max_bytes` and `controller.quorum.fetch.snapshot.max.bytes` long, and begin and end anywhere.
+//! - Only the leader serves it. A deleted snapshot gets SNAPSHOT_NOT_FOUND, and a position past its end gets
+//!   POSITION_OUT_OF_RANGE. The bootstrap snapshot, which only lists the initial voters, is never fetched.
+//! - The chunk size is limited by `max_bytes` and `controller.quorum.fetch.snapshot.max.bytes`. A chunk can start and end at any
+//!   byte.
 //!
 //! Source: KIP-630.
 
@@ -27,16 +28,16 @@ pub(crate) async fn handle(
     }
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
     let ((replica, epoch), id, position) = match wire::from_snapshot_request(request) {
-        Ok(asked) => asked,
+        Ok(peer_request) => peer_request,
         Err(code) => return failed(code),
     };
-    let asked = PeerRequest::FetchSnapshot { replica, epoch, id, position };
-    match broker.quorum.ask_replica(asked).await {
-        Some(PeerAnswer::Snapshot(answer, mut chunk)) => {
+    let peer_request = PeerRequest::FetchSnapshot { replica, epoch, id, position };
+    match broker.quorum.ask_replica(peer_request).await {
+        Some(PeerAnswer::Snapshot(response, mut chunk)) => {
             if let Some(chunk) = &mut chunk {
                 chunk.bytes.truncate(bytes_max);
             }
-            wire::snapshot_response(&answer, chunk, &broker.config.controller_listener_name())
+            wire::snapshot_response(&response, chunk, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),
     }

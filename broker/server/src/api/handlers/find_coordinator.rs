@@ -1,10 +1,11 @@
-//! FindCoordinator (key 10, versions 0-6): which broker coordinates a group or a transactional id.
+//! FindCoordinator (key 10, versions 0-6): returns the broker that coordinates a group or a transactional id.
 //!
-//! - Up to version 3 one key, from version 4 on a list of keys with an answer each (KIP-699).
-//! - The first look-up creates `__consumer_offsets`, or `__transaction_state`; until its partition has a leader the answer
-//!   is COORDINATOR_NOT_AVAILABLE, which clients retry.
-//! - From version 6 on brokers look up the coordinator of a share partition, `group:topic id:partition`, in `__share_group_state`.
-//! - Unknown key types are INVALID_REQUEST.
+//! - Up to version 3 the request has one key. From version 4 it has a list of keys, each with its own result (KIP-699).
+//! - The first lookup creates `__consumer_offsets` or `__transaction_state`. Until the key's partition has a leader, the error is
+//!   COORDINATOR_NOT_AVAILABLE, which clients retry.
+//! - From version 6, brokers can look up the coordinator of a share partition (key `group:topic id:partition`) in
+//!   `__share_group_state`.
+//! - An unknown key type gets INVALID_REQUEST.
 
 use std::sync::Arc;
 
@@ -38,13 +39,13 @@ pub(crate) async fn handle(
     if context.version >= 4 {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
-    let only = coordinators.pop().unwrap_or_default();
+    let coordinator = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
-        error_code: only.error_code,
-        error_message: only.error_message,
-        node_id: only.node_id,
-        host: only.host,
-        port: only.port,
+        error_code: coordinator.error_code,
+        error_message: coordinator.error_message,
+        node_id: coordinator.node_id,
+        host: coordinator.host,
+        port: coordinator.port,
         ..Default::default()
     }
 }

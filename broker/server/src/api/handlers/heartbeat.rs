@@ -1,11 +1,11 @@
-//! Heartbeat (key 12, versions 0-4): a member of a classic group is alive.
+//! Heartbeat (key 12, versions 0-4): a member of a classic group reports that it is alive.
 //!
-//! - During a rebalance the answer is REBALANCE_IN_PROGRESS, which sends the member to JoinGroup; while the leader's
-//!   assignment is awaited it is no error.
-//! - Another generation is ILLEGAL_GENERATION, somebody unknown UNKNOWN_MEMBER_ID.
-//! - While the coordinator loads every heartbeat is welcome: the sessions start when it has loaded.
+//! - During a rebalance the error is REBALANCE_IN_PROGRESS, which makes the member send JoinGroup. There is no error while the
+//!   group waits for the leader's assignment.
+//! - A wrong generation gets ILLEGAL_GENERATION, and an unknown member gets UNKNOWN_MEMBER_ID.
+//! - While the coordinator is loading, every heartbeat succeeds. Session timeouts start when loading is complete.
 //!
-//! Version 3 brings static members; a replaced one hears FENCED_INSTANCE_ID (KIP-345).
+//! Version 3 adds static members. A static member that was replaced gets FENCED_INSTANCE_ID (KIP-345).
 
 use std::sync::Arc;
 

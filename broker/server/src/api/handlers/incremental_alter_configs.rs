@@ -1,14 +1,14 @@
-//! IncrementalAlterConfigs (key 44, versions 0-1): single values are set, removed, or change as lists.
+//! IncrementalAlterConfigs (key 44, versions 0-1): sets or deletes individual configs, or adds and removes list elements.
 //!
-//! - Resources: topics, brokers (an empty name means all of them), groups, client-metrics subscriptions. Each is
-//!   accepted or refused as a whole and by itself.
-//! - APPEND and SUBTRACT work on keys of type LIST only, starting from the value in effect or the default.
-//! - Values are checked as the set they lead to. INVALID_CONFIG for topics and groups, INVALID_REQUEST for brokers, as
-//!   Apache Kafka has it.
-//! - A pool of threads at most doubles or halves at once.
-//! - Read-only broker keys, listeners and security keys cannot change while a broker runs. Unknown broker keys are
-//!   refused; Apache Kafka stores them for plugged-in classes.
-//! - Answers once this broker's image has the change and its logs follow it.
+//! - Resources are topics, brokers (an empty name means all brokers), groups and client metrics subscriptions. Each resource is
+//!   changed atomically and independently of the others.
+//! - APPEND and SUBTRACT work only on keys of type LIST. They start from the effective value or the default.
+//! - The resulting set of configs is validated as a whole. As in Apache Kafka, the error is INVALID_CONFIG for topics and groups,
+//!   and INVALID_REQUEST for brokers.
+//! - One request can at most double or halve the size of a thread pool.
+//! - Read-only broker keys, listeners and security keys cannot change while a broker runs. Unknown broker keys are rejected;
+//!   Apache Kafka stores them for plugins.
+//! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 
 use std::sync::Arc;
 
@@ -40,28 +40,28 @@ pub(crate) async fn handle(
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
         match refusal(broker, context, (resource.resource_type, &resource.resource_name), set) {
             None => resources.push(resource),
-            Some(refusal) => {
-                responses.push(response(resource.resource_type, resource.resource_name, Some(refusal)));
+            Some(rejection) => {
+                responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));
             }
         }
     }
     let request = IncrementalAlterConfigsRequest { resources, ..request };
-    if let Some(answer) = forward(broker, context, &request).await {
-        responses.extend(answer.responses);
-        return IncrementalAlterConfigsResponse { responses, ..answer };
+    if let Some(reply) = forward(broker, context, &request).await {
+        responses.extend(reply.responses);
+        return IncrementalAlterConfigsResponse { responses, ..reply };
     }
     let IncrementalAlterConfigsRequest { resources, validate_only } = request;
     let names: Vec<_> = resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
     let altered = broker.quorum.submit(IncrementalAlterConfigs { resources, validate_only }).await;
-    let results = altered.unwrap_or_else(|refusal| {
-        names.into_iter().map(|(kind, name)| (kind, name, Err(refusal.clone()))).collect()
+    let results = altered.unwrap_or_else(|rejection| {
+        names.into_iter().map(|(kind, name)| (kind, name, Err(rejection.clone()))).collect()
     });
     responses.extend(results.into_iter().map(|(kind, name, result)| response(kind, name, result.err())));
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// What a broker refuses without asking the controller: the configuration of another broker, and pools of threads that
-/// would change too much at once.
+/// Runs the broker's checks before it forwards a request. Rejects configs of another broker, and thread pool sizes that change
+/// too much.
 pub(super) fn refusal<'a>(
     broker: &Broker,
     context: &RequestContext,
@@ -69,7 +69,7 @@ pub(super) fn refusal<'a>(
     mut set: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Option<Refusal> {
     if context.listener.is_controller {
-        // The broker has had its say.
+        // The forwarding broker has already run these checks.
         return None;
     }
     let properties = broker.live.current();
@@ -83,7 +83,7 @@ pub(super) fn refusal<'a>(
         .or_else(|| if resource_type == ResourceType::Broker as i8 { resizes() } else { None })
 }
 
-/// Clients send the configuration of a broker to that broker.
+/// Rejects a resource that belongs to another broker. Clients must send a broker's configs to that broker.
 fn refusal_of_other_broker(broker: &Broker, resource_type: i8, name: &str) -> Option<Refusal> {
     let is_broker = [ResourceType::Broker, ResourceType::BrokerLogger]
         .into_iter()
@@ -100,11 +100,11 @@ fn refusal_of_other_broker(broker: &Broker, resource_type: i8, name: &str) -> Op
 fn response(
     resource_type: i8,
     resource_name: ByteString,
-    refusal: Option<Refusal>,
+    rejection: Option<Refusal>,
 ) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
-        error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-        error_message: refusal.map(Refusal::text),
+        error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+        error_message: rejection.map(Refusal::text),
         resource_type,
         resource_name,
     }

@@ -1,15 +1,15 @@
-//! InitProducerId (key 22, versions 0-5): an id for a producer.
+//! InitProducerId (key 22, versions 0-5): assigns a producer id and epoch.
 //!
-//! - Without a transactional id every request gets a new id with epoch 0 (KIP-98), also one that names the id it had
-//!   (version 3 on, KIP-360): the producer begins anew.
-//! - With one the coordinator gives the next epoch and fences the producer before. What that left open is aborted, which is
-//!   CONCURRENT_TRANSACTIONS until it is done. An empty id is INVALID_REQUEST, a time-out beyond
-//!   `transaction.max.timeout.ms` INVALID_TRANSACTION_TIMEOUT.
-//! - Ids come from the controller in blocks of 1000; while there is no controller the answer is
+//! - Without a transactional id, every request gets a new producer id with epoch 0 (KIP-98). This also applies if the request
+//!   contains the previous producer id (from version 3, KIP-360).
+//! - With a transactional id, the coordinator bumps the epoch and fences the previous producer. That producer's open transaction
+//!   is aborted, and the error is CONCURRENT_TRANSACTIONS until the abort completes. An empty id gets INVALID_REQUEST. A timeout
+//!   above `transaction.max.timeout.ms` gets INVALID_TRANSACTION_TIMEOUT.
+//! - The controller allocates producer ids in blocks of 1000. While no controller is available, the error is
 //!   COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
 //!
-//! Up to version 3 PRODUCER_FENCED is INVALID_PRODUCER_EPOCH. Version 6 (KIP-939) is not stable in Apache Kafka and not
-//! advertised.
+//! Up to version 3, PRODUCER_FENCED is returned as INVALID_PRODUCER_EPOCH. Version 6 (KIP-939) is not advertised because it is
+//! not stable in Apache Kafka.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
     if request.transactional_id.as_ref().is_some_and(|id| id.is_empty()) {
         return Err(ErrorCode::InvalidRequest);
     }
-    // Both are known to a producer, or neither.
+    // A request must have both the producer id and the epoch, or neither.
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -64,13 +64,13 @@ async fn of_transactions(
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
     let level = transactions::level(&broker.image());
-    let named =
+    let requested =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
-    let init = |fresh| Init {
+    let init = |fresh_id| Init {
         id: id.clone(),
         timeout_ms: request.transaction_timeout_ms,
-        expected: (request.producer_id != -1).then_some(named),
-        fresh,
+        expected: (request.producer_id != -1).then_some(requested),
+        fresh: fresh_id,
         level,
     };
     transactions::producer(broker, &id, init).await

@@ -1,16 +1,16 @@
-//! JoinGroup (key 11, versions 0-9): become a member of a classic group, or stay one through a rebalance.
+//! JoinGroup (key 11, versions 0-9): a member joins a classic group, or rejoins it during a rebalance.
 //!
-//! - The answer waits until every member has joined or is out of time; an empty group waits
-//!   `group.initial.rebalance.delay.ms` for more members first.
-//! - The leader is told all members, the others none.
-//! - Session timeouts outside `group.min.session.timeout.ms` and `group.max.session.timeout.ms` are
-//!   INVALID_SESSION_TIMEOUT, members beyond `group.max.size` GROUP_MAX_SIZE_REACHED.
-//! - While the coordinator loads the answer is NOT_COORDINATOR, where Apache Kafka says COORDINATOR_LOAD_IN_PROGRESS:
-//!   sarama retries only the former.
+//! - The response is sent when every member has joined or timed out. An empty group first waits
+//!   `group.initial.rebalance.delay.ms` for more members.
+//! - Only the leader's response contains the list of members.
+//! - A session timeout outside the range `group.min.session.timeout.ms` to `group.max.session.timeout.ms` gets
+//!   INVALID_SESSION_TIMEOUT. Members beyond `group.max.size` get GROUP_MAX_SIZE_REACHED.
+//! - While the coordinator is loading, the error is NOT_COORDINATOR. Apache Kafka returns COORDINATOR_LOAD_IN_PROGRESS, but
+//!   sarama does not retry that error.
 //!
-//! Version 1 brings the rebalance timeout. From version 4 on new members come back with the id they are given
-//! (KIP-394), from 5 on there are static members (KIP-345), 8 brings a reason (KIP-800), 9 may tell a static leader to
-//! keep the assignment (KIP-814).
+//! Version 1 adds the rebalance timeout. From version 4, a new member must rejoin with its assigned id (KIP-394). Version 5 adds
+//! static members (KIP-345), and version 8 adds a reason (KIP-800). Version 9 can instruct a static leader to skip the assignment
+//! (KIP-814).
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(crate) async fn handle(
         Ok(joined) => respond(joined),
         Err(JoinRefused { error, member }) => JoinGroupResponse {
             error_code: error.code(),
-            // Null where the version knows it, as Kafka has it for every refusal.
+            // As in Kafka, an error response has a null protocol name in the versions that allow null.
             protocol_name: None,
             member_id: member,
             ..Default::default()

@@ -1,11 +1,12 @@
-//! LeaveGroup (key 13, versions 0-5): members go at once instead of when their session ends.
+//! LeaveGroup (key 13, versions 0-5): removes members immediately, without waiting for their sessions to expire.
 //!
-//! - A static member may be removed by its instance id alone, which is how administrators do it.
-//! - What remains of the group rebalances.
-//! - Members that are not known are UNKNOWN_MEMBER_ID, replaced static ones FENCED_INSTANCE_ID, each by itself.
+//! - A static member can be removed by its instance id alone. Admin clients use this.
+//! - The remaining members rebalance.
+//! - Each member is handled independently. An unknown member gets UNKNOWN_MEMBER_ID, and a replaced static member gets
+//!   FENCED_INSTANCE_ID.
 //!
-//! Up to version 2 there is one member and its error is the answer's; from version 3 on there is a list (KIP-345);
-//! version 5 brings a reason (KIP-800).
+//! Up to version 2 the request has one member, whose error is the top-level error. From version 3 it has a list of members
+//! (KIP-345). Version 5 adds a reason (KIP-800).
 
 use std::sync::Arc;
 

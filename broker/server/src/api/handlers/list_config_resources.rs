@@ -1,15 +1,16 @@
-//! ListConfigResources (key 74, versions 0-1): the names of the resources that can be, or are, configured.
+//! ListConfigResources (key 74, versions 0-1): lists the resources that have or can have configs.
 //!
-//! - Topics and live brokers are listed whether anything is set on them or not; client-metrics subscriptions and groups
-//!   exist as configurations only, and are listed while something is set.
-//! - No type asks for every type. One that the version does not know is UNSUPPORTED_VERSION, for the whole request.
-//! - Brokers count as live when they are unfenced and have the listener that was asked.
+//! - Topics and live brokers are always listed. Client metrics subscriptions and groups are listed only while they have a config
+//!   set.
+//! - An empty type list selects all types. A type that the version does not support fails the whole request with
+//!   UNSUPPORTED_VERSION.
+//! - A broker counts as live if it is unfenced and has the listener on which the request arrived.
 //!
-//! Version 0 is KIP-714's ListClientMetricsResources: it knows client-metrics subscriptions only. Version 1 adds the
-//! other types (KIP-1142).
+//! Version 0 is ListClientMetricsResources (KIP-714), which supports only client metrics subscriptions. Version 1 adds the other
+//! types (KIP-1142).
 //!
-//! Deliberate difference from Apache Kafka's `KafkaApis.handleListConfigResources`: brokers are not listed as broker
-//! loggers, because no logger of this broker can be set.
+//! Deliberate difference from Apache Kafka's `KafkaApis.handleListConfigResources`: no broker logger resources are listed,
+//! because this broker has no configurable loggers.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use milena_protocol::messages::list_config_resources::{
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// The types of version 1, in the order they are answered.
+/// The resource types of version 1, in response order.
 const ALL: [ResourceType; 5] = [
     ResourceType::Group,
     ResourceType::ClientMetrics,
@@ -38,13 +39,13 @@ pub(crate) async fn handle(
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let served = if context.version == 0 { &[ResourceType::ClientMetrics][..] } else { &ALL };
-    let wanted = request.resource_types;
-    if wanted.iter().any(|code| served.iter().all(|kind| *kind as i8 != *code)) {
+    let requested = request.resource_types;
+    if requested.iter().any(|code| served.iter().all(|kind| *kind as i8 != *code)) {
         let error_code = ErrorCode::UnsupportedVersion.code();
         return ListConfigResourcesResponse { error_code, ..Default::default() };
     }
     let image = broker.image();
-    let kinds = served.iter().filter(|kind| wanted.is_empty() || wanted.contains(&(**kind as i8)));
+    let kinds = served.iter().filter(|kind| requested.is_empty() || requested.contains(&(**kind as i8)));
     let config_resources = kinds.flat_map(|kind| {
         let resource = |resource_name| ConfigResource { resource_name, resource_type: *kind as i8 };
         names(&image, *kind, &context.listener.name).into_iter().map(resource)

@@ -1,9 +1,9 @@
-//! ListGroups (key 16, versions 0-5): the groups that this broker coordinates, and no others.
+//! ListGroups (key 16, versions 0-5): lists the groups that this broker coordinates.
 //!
-//! - Clients ask every broker and put the answers together.
-//! - While one of the coordinators loads, the answer is COORDINATOR_LOAD_IN_PROGRESS.
-//! - Version 4 filters by state (KIP-518), version 5 by type (KIP-848), both in any case; an unknown name matches
-//!   nothing.
+//! - Clients send the request to every broker and merge the responses.
+//! - While any coordinator on this broker is loading, the error is COORDINATOR_LOAD_IN_PROGRESS.
+//! - Version 4 filters by state (KIP-518) and version 5 by type (KIP-848). Both filters are case-insensitive, and an unknown name
+//!   matches nothing.
 
 use std::sync::Arc;
 

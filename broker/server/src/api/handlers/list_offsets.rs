@@ -1,15 +1,16 @@
-//! ListOffsets (key 2, versions 1-11): the offset at a time, or at an end of the log.
+//! ListOffsets (key 2, versions 1-11): returns the offset for a timestamp, or the start or end offset of the log.
 //!
-//! - A timestamp finds the first record that is not older, exact inside a batch; none is (-1, -1).
-//! - Special timestamps and the version each came with: -1 latest and -2 earliest (1), -3 largest timestamp (7,
-//!   KIP-734), -4 earliest local (8, KIP-405), -5 latest tiered (9, KIP-1005), -6 earliest pending upload (11,
-//!   KIP-1023). A negative one that the version does not know is UNSUPPORTED_VERSION.
-//! - All data is local: -4 is the log start; -5 and -6 answer -1.
-//! - The same partition twice in a request is INVALID_REQUEST, told once, as in Apache Kafka.
-//! - Answers stop at the high watermark, for `read_committed` at the last stable offset (KIP-98), for a replica at the log
-//!   end. A leader whose high watermark has not reached the beginning of its epoch yet does not know the first two:
-//!   OFFSET_NOT_AVAILABLE (KIP-207).
-//! - The leader answers alone, but for the replica id -2, which debuggers use.
+//! - A timestamp selects the first record with the same or a later timestamp, even inside a batch. If no record matches, the
+//!   offset and the timestamp are -1.
+//! - The special timestamps, with their first versions: -1 latest and -2 earliest (1), -3 largest timestamp (7, KIP-734), -4
+//!   earliest local (8, KIP-405), -5 latest tiered (9, KIP-1005), -6 earliest pending upload (11, KIP-1023). A negative timestamp
+//!   that the version does not support gets UNSUPPORTED_VERSION.
+//! - All data is local, so -4 returns the log start offset, and -5 and -6 return -1.
+//! - As in Apache Kafka, a partition that is listed twice gets a single INVALID_REQUEST result.
+//! - Results are bounded by the high watermark, by the last stable offset for `read_committed` (KIP-98), or by the log end offset
+//!   for a replica. The first two are unreliable until a new leader's high watermark reaches the start of its epoch. Until then
+//!   the error is OFFSET_NOT_AVAILABLE (KIP-207).
+//! - Only the leader serves the request, unless the replica id is -2 (debugging clients).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// Each special timestamp and the first version that knows it.
+/// Each special timestamp with the first version that supports it.
 const SINCE: [(i64, i16); 6] = [
     (LATEST, 1),
     (EARLIEST, 1),
@@ -49,27 +50,27 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let mut seen = BTreeMap::<_, u32>::new();
+    let mut counts = BTreeMap::<_, u32>::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            *seen.entry((topic.name.clone(), partition.partition_index)).or_default() += 1;
+            *counts.entry((topic.name.clone(), partition.partition_index)).or_default() += 1;
         }
     }
-    let is_twice =
-        |name: &ByteString, index| seen.get(&(name.clone(), index)).is_some_and(|count| *count > 1);
-    let mut told = BTreeSet::new();
+    let is_duplicate =
+        |name: &ByteString, index| counts.get(&(name.clone(), index)).is_some_and(|count| *count > 1);
+    let mut reported_duplicates = BTreeSet::new();
     let isolation = match (request.replica_id, request.isolation_level) {
         (CONSUMER, READ_COMMITTED) => Isolation::Committed,
         (CONSUMER, _) => Isolation::Uncommitted,
         _ => Isolation::LogEnd,
     };
-    let asked = Asked { version: context.version, isolation, leader_only: request.replica_id != DEBUGGER };
+    let options = Asked { version: context.version, isolation, leader_only: request.replica_id != DEBUGGER };
     let topic = |topic: ListOffsetsTopic| {
         let mut partition = |partition: &ListOffsetsPartition| {
             let index = partition.partition_index;
-            let found = if !is_twice(&topic.name, index) {
-                find(broker, asked, &topic.name, partition)
-            } else if told.insert((topic.name.clone(), index)) {
+            let found = if !is_duplicate(&topic.name, index) {
+                find(broker, options, &topic.name, partition)
+            } else if reported_duplicates.insert((topic.name.clone(), index)) {
                 Err(ErrorCode::InvalidRequest)
             } else {
                 return None;
@@ -85,7 +86,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// What holds for the whole request.
+/// Options that apply to all partitions of the request.
 #[derive(Clone, Copy)]
 struct Asked {
     version: i16,
@@ -95,18 +96,18 @@ struct Asked {
 
 fn find(
     broker: &Broker,
-    asked: Asked,
+    options: Asked,
     topic: &str,
     request: &ListOffsetsPartition,
 ) -> Result<Option<Found>, ErrorCode> {
     let is_known =
-        |(timestamp, since): &(i64, i16)| *timestamp == request.timestamp && asked.version >= *since;
+        |(timestamp, since): &(i64, i16)| *timestamp == request.timestamp && options.version >= *since;
     if request.timestamp < 0 && !SINCE.iter().any(is_known) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let partition = broker.partitions.of(topic, PartitionIndex(request.partition_index))?;
-    partition.check_reader(LeaderEpoch(request.current_leader_epoch), asked.leader_only)?;
-    look_up(&partition, request.timestamp, asked.isolation)
+    partition.check_reader(LeaderEpoch(request.current_leader_epoch), options.leader_only)?;
+    look_up(&partition, request.timestamp, options.isolation)
 }
 
 fn look_up(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result<Option<Found>, ErrorCode> {
@@ -125,15 +126,15 @@ fn look_up(partition: &Partition, timestamp: i64, isolation: Isolation) -> Resul
 }
 
 fn answer(partition_index: i32, found: Result<Option<Found>, ErrorCode>) -> ListOffsetsPartitionResponse {
-    let nothing = ListOffsetsPartitionResponse { partition_index, ..ListOffsetsPartitionResponse::default() };
+    let empty = ListOffsetsPartitionResponse { partition_index, ..ListOffsetsPartitionResponse::default() };
     match found {
         Ok(Some(found)) => ListOffsetsPartitionResponse {
             timestamp: found.timestamp.0,
             offset: found.offset.0,
             leader_epoch: found.leader_epoch.0,
-            ..nothing
+            ..empty
         },
-        Ok(None) => nothing,
-        Err(code) => ListOffsetsPartitionResponse { error_code: code.code(), ..nothing },
+        Ok(None) => empty,
+        Err(code) => ListOffsetsPartitionResponse { error_code: code.code(), ..empty },
     }
 }

@@ -1,7 +1,8 @@
-//! ListPartitionReassignments (key 46, version 0): which partitions have replicas on their way in or out.
+//! ListPartitionReassignments (key 46, version 0): lists the partitions with an ongoing reassignment.
 //!
-//! - Answers from this process's own metadata, which holds what AlterPartitionReassignments has answered for.
-//! - Topics and partitions that do not exist, or are not being reassigned, are left out.
+//! - The response uses this process's metadata image, which includes all changes that AlterPartitionReassignments has
+//!   acknowledged.
+//! - Topics and partitions that do not exist or are not being reassigned are omitted.
 
 use std::sync::Arc;
 
@@ -24,12 +25,12 @@ pub(crate) async fn handle(
     let topics = match request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, topic.partitions())).collect(),
         Some(topics) => {
-            let named = topics.iter().filter_map(|named| {
-                let topic = image.topic(&named.name)?;
-                let indexes = named.partition_indexes.iter().copied().map(PartitionIndex);
+            let requested = topics.iter().filter_map(|requested| {
+                let topic = image.topic(&requested.name)?;
+                let indexes = requested.partition_indexes.iter().copied().map(PartitionIndex);
                 ongoing(topic, indexes.filter_map(|index| Some((index, topic.partition(index)?))))
             });
-            named.collect()
+            requested.collect()
         }
     };
     ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() }

@@ -1,10 +1,10 @@
-//! ListTransactions (key 66, versions 0-2): the transactional ids that this broker coordinates, and no others (KIP-664).
+//! ListTransactions (key 66, versions 0-2): lists the transactional ids that this broker coordinates (KIP-664).
 //!
-//! - Clients ask every broker and put the answers together. While a coordinator loads, the answer is
+//! - Clients send the request to every broker and merge the responses. While a coordinator is loading, the error is
 //!   COORDINATOR_LOAD_IN_PROGRESS.
-//! - Names of states that Kafka does not have come back as unknown and match nothing.
-//! - Version 1 filters by age (KIP-994), version 2 by a pattern for the whole id (KIP-1152); a pattern that is none is
-//!   INVALID_REGULAR_EXPRESSION.
+//! - State names that Kafka does not define are returned as unknown and match nothing.
+//! - Version 1 filters by duration (KIP-994). Version 2 filters by a pattern that must match the whole id (KIP-1152). An invalid
+//!   pattern gets INVALID_REGULAR_EXPRESSION.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) async fn handle(
 ) -> ListTransactionsResponse {
     let unknown = request.state_filters.iter().filter(|name| !State::is_name(name)).cloned();
     let unknown_state_filters = unknown.collect();
-    let refused =
+    let reject =
         |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
     let filter = ListFilter {
         states: request.state_filters,
@@ -34,7 +34,7 @@ pub(crate) async fn handle(
         pattern: None,
     };
     let Ok(filter) = filter.matching(request.transactional_id_pattern.as_deref()) else {
-        return refused(ErrorCode::InvalidRegularExpression);
+        return reject(ErrorCode::InvalidRegularExpression);
     };
     let mut transaction_states = Vec::new();
     for listed in broker.transactions.call_all(&filter).await {
@@ -42,7 +42,7 @@ pub(crate) async fn handle(
             Ok(listed) => transaction_states.extend(listed.into_iter().map(respond)),
             // The partition has just moved; its new leader lists the ids.
             Err(ErrorCode::NotCoordinator) => {}
-            Err(code) => return refused(code),
+            Err(code) => return reject(code),
         }
     }
     ListTransactionsResponse { unknown_state_filters, transaction_states, ..Default::default() }

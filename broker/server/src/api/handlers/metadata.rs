@@ -1,19 +1,18 @@
-//! Metadata (key 3, versions 0-13): brokers, topics and partitions as this broker's image has them.
+//! Metadata (key 3, versions 0-13): returns brokers, topics and partitions from this broker's metadata image.
 //!
-//! - Null topics mean all (in version 0 an empty list does); from version 12 on topics may be named by id.
-//! - Unknown topics are created when the broker allows it (`auto.create.topics.enable`) and so does the request
-//!   (version 4 on). The answer waits for the creation and carries the new topic. Apache Kafka answers
-//!   UNKNOWN_TOPIC_OR_PARTITION at once and creates meanwhile.
-//! - A topic needs Describe: without it a list of all topics omits the topic, and a request that names it gets
+//! - A null topic list (in version 0, an empty list) selects all topics. From version 12, topics can be identified by id.
+//! - Unknown topics are created if both the broker (`auto.create.topics.enable`) and the request (from version 4) allow it. The
+//!   response waits for the creation and includes the new topic. Apache Kafka returns UNKNOWN_TOPIC_OR_PARTITION immediately and
+//!   creates the topic in the background.
+//! - The client needs Describe on a topic. Without it, a list of all topics omits the topic, and a request for the topic gets
 //!   TOPIC_AUTHORIZATION_FAILED. A missing topic also needs Create, but only if the broker would create it.
-//! - Addresses are those of the listener the request came in on. A leader without that listener is
-//!   LISTENER_NOT_FOUND (LEADER_NOT_AVAILABLE below version 6).
-//! - Version 0 leaves replicas that are not alive out and reports REPLICA_NOT_AVAILABLE; later versions name them as
-//!   offline.
-//! - While it is open whether the process of a leader is gone, the answer waits, and a leader that is gone stays among the
-//!   brokers for a while: see `suspects`.
-//! - Where no broker is active, all that are registered are named: who is told of nobody has nobody to ask again.
-//! - The controller named is any alive broker: controllers are not reachable for clients (KIP-590).
+//! - Broker addresses belong to the listener on which the request arrived. If a leader does not have that listener, the error is
+//!   LISTENER_NOT_FOUND (LEADER_NOT_AVAILABLE before version 6).
+//! - Version 0 omits replicas that are not alive and reports REPLICA_NOT_AVAILABLE. Later versions list them as offline.
+//! - The response waits while it is unclear whether a leader's process has exited. A leader that has exited stays in the broker
+//!   list for a short time. See `leader_liveness`.
+//! - If no broker is active, all registered brokers are listed, because a client with an empty list has no broker to retry with.
+//! - The controller id is a random live broker, because clients cannot reach the controllers (KIP-590).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,11 +91,11 @@ fn respond(
         }
     }
     let image = broker.image();
-    let is_named = |found: &&BrokerImage| !found.fenced || broker.suspects.is_named(found.id);
+    let is_listed = |found: &&BrokerImage| !found.fenced || broker.suspects.is_named(found.id);
     let mut brokers: Vec<_> =
-        image.brokers().filter(is_named).filter_map(|found| address(found, context)).collect();
+        image.brokers().filter(is_listed).filter_map(|found| address(found, context)).collect();
     if brokers.is_empty() {
-        // All are on their way out, or in.
+        // All brokers are shutting down or starting.
         brokers = image.brokers().filter_map(|found| address(found, context)).collect();
     }
     let alive = image.brokers().filter(|found| !found.fenced && address(found, context).is_some());
@@ -124,7 +123,7 @@ fn address(broker: &BrokerImage, context: &RequestContext) -> Option<MetadataRes
     })
 }
 
-/// Which topics a request asks for.
+/// The topics that a request selects.
 enum Wanted {
     All,
     Names(BTreeSet<ByteString>),
@@ -151,15 +150,15 @@ impl Wanted {
     }
 }
 
-/// Nothing but errors, as Apache Kafka answers.
+/// Returns a response with INVALID_REQUEST for every topic, as Apache Kafka does.
 fn invalid(request: &MetadataRequest) -> MetadataResponse {
-    let answer = |topic: &milena_protocol::messages::metadata::MetadataRequestTopic| MetadataResponseTopic {
+    let topic_error = |topic: &milena_protocol::messages::metadata::MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(topic.name.clone().unwrap_or_default()),
         topic_id: topic.topic_id,
         ..Default::default()
     };
-    let topics = request.topics.iter().flatten().map(answer).collect();
+    let topics = request.topics.iter().flatten().map(topic_error).collect();
     MetadataResponse { topics, ..Default::default() }
 }
 
@@ -167,10 +166,10 @@ fn failure(name: Option<ByteString>, id: TopicId, error: ErrorCode) -> MetadataR
     MetadataResponseTopic { error_code: error.code(), name, topic_id: id.0, ..Default::default() }
 }
 
-/// Topics that could not be created, with the reason.
+/// Topics that could not be created, with their errors.
 type Failed = BTreeMap<ByteString, ErrorCode>;
 
-/// Creates the topics of `names` that do not exist and yields those that could not be created, with the reason.
+/// Creates the topics in `names` that do not exist. Returns the topics that could not be created, with their errors.
 async fn create_missing(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -192,7 +191,7 @@ async fn create_missing(
     failed
 }
 
-/// The image as one listener's clients see it.
+/// The metadata image as seen by the clients of one listener.
 struct View<'a> {
     image: &'a MetadataImage,
     context: &'a RequestContext,
@@ -257,7 +256,7 @@ impl View<'_> {
         }
     }
 
-    /// Version 0 leaves out what is not alive.
+    /// Returns the replica ids for the response. Version 0 omits replicas that are not alive.
     fn listed(&self, replicas: &[NodeId]) -> Vec<i32> {
         replicas.iter().filter(|id| self.context.version > 0 || self.is_alive(**id)).map(|id| id.0).collect()
     }

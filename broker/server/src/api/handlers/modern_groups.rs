@@ -1,5 +1,5 @@
-//! What the APIs of consumer groups and share groups have in common: the feature that turns them on, the call of the coordinator,
-//! and the work at share coordinators that follows from it.
+//! Code shared by the consumer group and share group APIs: the feature check, the call to the group coordinator, and the
+//! resulting calls to share coordinators.
 
 use std::collections::BTreeSet;
 
@@ -22,11 +22,11 @@ use crate::api::handlers::authorized_operations;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// Requests to share coordinators that one request of a client has in flight.
+/// Maximum number of concurrent share coordinator requests for one client request.
 pub(super) const PARTITIONS_AT_ONCE: usize = 64;
 pub(super) const UNKNOWN_PARTITION: &str = "This server does not host this topic-partition.";
 
-/// UNSUPPORTED_VERSION until the cluster has finalized the feature of such groups.
+/// Returns UNSUPPORTED_VERSION unless this group type is enabled by its finalized feature and by the broker's config.
 pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Refusal> {
     let feature = if kind == ModernType::Share { SHARE_VERSION } else { GROUP_VERSION };
     let key = &GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
@@ -47,10 +47,10 @@ pub(super) async fn ask<T>(
     broker: &Broker,
     kind: ModernType,
     group: &str,
-    question: impl Question<Coordinator, Answer = Result<T, Refusal>>,
+    command: impl Question<Coordinator, Answer = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
     check_enabled(broker, kind)?;
-    broker.coordinators.call(group, question).await?
+    broker.coordinators.call(group, command).await?
 }
 
 pub(super) async fn heartbeat(
@@ -64,15 +64,15 @@ pub(super) async fn heartbeat(
     ask(broker, kind, &group, MemberHeartbeat { kind, request, client_id, client_host }).await
 }
 
-/// A group that is named twice is answered once.
+/// Describes the groups. A group that is listed twice gets one result.
 pub(super) async fn describe(
     broker: &Broker,
     kind: ModernType,
     ids: Vec<ByteString>,
     with_operations: bool,
 ) -> Vec<DescribedGroup> {
-    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
-    for group_id in ids.into_iter().filter(|id| seen.insert(id.clone())) {
+    let (mut visited, mut groups) = (BTreeSet::new(), Vec::new());
+    for group_id in ids.into_iter().filter(|id| visited.insert(id.clone())) {
         let described = match group_id.is_empty() {
             true => Err(ErrorCode::InvalidGroupId.into()),
             false => ask(broker, kind, &group_id, DescribeModern(kind, group_id.clone())).await,
@@ -101,7 +101,7 @@ pub(super) async fn shared(
     broker.coordinators.call(group, SharedPartitions(group.clone(), step)).await?
 }
 
-/// Has the share coordinators store the new states, and reports the result to the group.
+/// Stores the new states in the share coordinators, and reports the result to the group.
 pub(super) async fn initialize(
     broker: &Broker,
     group: &ByteString,
@@ -121,7 +121,7 @@ pub(super) async fn initialize(
     Ok(stored?)
 }
 
-/// Deletes the state of these topics, or of all, from a share group without members. Returns the topics that had one.
+/// Deletes an empty share group's state for `topics`, or for all topics if `None`. Returns the topics that had state.
 pub(super) async fn delete_state(
     broker: &Broker,
     group: &ByteString,
@@ -139,7 +139,7 @@ pub(super) async fn delete_state(
     Ok(topics)
 }
 
-/// A response that is refused as a whole.
+/// Builds a response that contains only a top-level error code and message.
 macro_rules! refused {
     ($response:ident, $refusal:expr) => {{
         let milena_core::controller::Refusal { code, message } = $refusal;

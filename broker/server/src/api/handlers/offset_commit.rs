@@ -1,14 +1,14 @@
-//! OffsetCommit (key 8, versions 2-10): store how far a group has read.
+//! OffsetCommit (key 8, versions 2-10): stores a group's committed offsets.
 //!
-//! - Members name their generation: another one is ILLEGAL_GENERATION, a rebalance that waits for the leader
-//!   REBALANCE_IN_PROGRESS. A commit keeps the member's session alive.
-//! - With generation -1 and no member anybody may commit to a group without members; the group is created if need be.
-//! - Topics and partitions that do not exist are UNKNOWN_TOPIC_OR_PARTITION (by id UNKNOWN_TOPIC_ID); the others are
-//!   stored all the same.
-//! - Metadata longer than `offset.metadata.max.bytes` is OFFSET_METADATA_TOO_LARGE. Null metadata reads back empty.
+//! - Members send their generation. A wrong generation gets ILLEGAL_GENERATION. While a rebalance waits for the leader's
+//!   assignment, the error is REBALANCE_IN_PROGRESS. A commit keeps the member's session alive.
+//! - With generation -1 and no member id, any client can commit to a group without members. The group is created if necessary.
+//! - Unknown topics and partitions get UNKNOWN_TOPIC_OR_PARTITION (UNKNOWN_TOPIC_ID for an id). The other offsets are still
+//!   stored.
+//! - Metadata longer than `offset.metadata.max.bytes` gets OFFSET_METADATA_TOO_LARGE. Null metadata is read back as empty.
 //!
-//! Versions 2 to 4 carry a retention of their own, 6 brings the leader epoch (KIP-320), 7 static members (KIP-345);
-//! from version 9 on an unknown group is GROUP_ID_NOT_FOUND (KIP-848), version 10 names topics by id (KIP-848).
+//! Versions 2 to 4 have a retention time. Version 6 adds the leader epoch (KIP-320) and version 7 static members (KIP-345). From
+//! version 9, an unknown group gets GROUP_ID_NOT_FOUND (KIP-848). Version 10 identifies topics by id (KIP-848).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let (known, mut answer) = Answer::begin(&broker.image(), context.version >= 10, request.topics);
+    let (known, mut results) = Answer::begin(&broker.image(), context.version >= 10, request.topics);
     if known.is_empty() {
-        return answer.respond();
+        return results.respond();
     }
     let caller = Caller {
         group: request.group_id.clone(),
@@ -48,11 +48,12 @@ pub(crate) async fn handle(
         transaction: None,
     };
     let committed = broker.coordinators.call(&request.group_id, commit).await.flatten();
-    answer.take(&known, committed);
-    answer.respond()
+    results.take(&known, committed);
+    results.respond()
 }
 
-/// The topic with the partitions that exist, and those that do not; or all of it and the reason why it is unknown.
+/// Splits a topic's partitions into existing and missing ones. If the topic is unknown, returns the whole topic and the error
+/// code.
 fn resolve(
     image: &MetadataImage,
     is_by_id: bool,
@@ -85,7 +86,7 @@ fn commit(partition: OffsetCommitRequestPartition) -> PartitionCommit {
     }
 }
 
-/// Results by topic, collected from several sides.
+/// Collects the results of validation and of the coordinator, grouped by topic.
 #[derive(Default)]
 pub(super) struct Answer {
     pub(super) topics: Vec<OffsetCommitResponseTopic>,
@@ -93,30 +94,30 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// The partitions that exist, and an answer with those that do not.
+    /// Returns the commits for existing partitions, and results that already contain the errors for the missing ones.
     pub(super) fn begin(
         image: &MetadataImage,
         is_by_id: bool,
         topics: Vec<OffsetCommitRequestTopic>,
     ) -> (Vec<TopicCommit>, Self) {
-        let (mut known, mut answer) = (Vec::with_capacity(topics.len()), Self::default());
+        let (mut known, mut results) = (Vec::with_capacity(topics.len()), Self::default());
         for topic in topics {
             match resolve(image, is_by_id, topic) {
                 Ok((topic, missing)) => {
                     if !missing.is_empty() {
                         let unknown = |index| (index, ErrorCode::UnknownTopicOrPartition);
-                        answer.add(&topic, missing.into_iter().map(unknown));
+                        results.add(&topic, missing.into_iter().map(unknown));
                     }
                     known.push(topic);
                 }
-                Err((topic, error)) => answer.add_all(&topic, error),
+                Err((topic, error)) => results.add_all(&topic, error),
             }
         }
         known.retain(|topic| !topic.partitions.is_empty());
-        (known, answer)
+        (known, results)
     }
 
-    /// Takes in what the coordinator says of the partitions that exist.
+    /// Adds the coordinator's results for the existing partitions.
     pub(super) fn take(&mut self, known: &[TopicCommit], committed: Result<Vec<TopicErrors>, ErrorCode>) {
         match committed {
             Ok(topics) => topics.into_iter().for_each(|topic| self.merge(topic)),

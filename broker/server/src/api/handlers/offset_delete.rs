@@ -1,10 +1,10 @@
-//! OffsetDelete (key 47, version 0): forget how far a group has read some partitions (KIP-496).
+//! OffsetDelete (key 47, version 0): deletes a group's committed offsets for some partitions (KIP-496).
 //!
-//! - An unknown group is GROUP_ID_NOT_FOUND, an empty id INVALID_GROUP_ID, a group with members that is no consumer
-//!   group NON_EMPTY_GROUP: each for the whole request, which then names no partition.
-//! - Topics that members subscribe to are GROUP_SUBSCRIBED_TO_TOPIC; those that do not exist, and partitions that do
-//!   not, are UNKNOWN_TOPIC_OR_PARTITION; the others are done all the same.
-//! - A partition without a committed offset is no error.
+//! - These errors fail the whole request, and the response then lists no partitions: GROUP_ID_NOT_FOUND for an unknown group,
+//!   INVALID_GROUP_ID for an empty id, and NON_EMPTY_GROUP for a group that has members and is not a consumer group.
+//! - Topics to which members subscribe get GROUP_SUBSCRIBED_TO_TOPIC. Unknown topics and partitions get
+//!   UNKNOWN_TOPIC_OR_PARTITION. The other offsets are still deleted.
+//! - A partition without a committed offset is not an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,13 +49,13 @@ pub(crate) async fn handle(
     OffsetDeleteResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// The partitions that exist, and those that do not.
+/// Splits the partitions into existing and missing ones.
 fn resolve(image: &MetadataImage, topics: Vec<OffsetDeleteRequestTopic>) -> (ByTopic, ByTopic) {
     let (mut known, mut missing) = (ByTopic::new(), ByTopic::new());
     for topic in topics {
         let found = image.topic(&topic.name);
         if found.is_none() {
-            // Told even if no partition is named.
+            // The response lists an unknown topic even if the request has no partitions for it.
             missing.entry(topic.name.clone()).or_default();
         }
         for index in topic.partitions.into_iter().map(|partition| PartitionIndex(partition.partition_index)) {

@@ -1,14 +1,14 @@
-//! OffsetFetch (key 9, versions 1-10): how far groups have read.
+//! OffsetFetch (key 9, versions 1-10): returns the committed offsets of groups.
 //!
-//! - Up to version 7 one group, from version 8 on a list of groups with an error each (KIP-709).
-//! - Null topics (version 2 on) mean every topic with an offset.
-//! - An offset that was never committed is -1 with empty metadata and no error, in an unknown group too.
-//! - An offset that was committed in an earlier topic of the same name counts as none.
-//! - `require_stable` (version 7, KIP-447): an offset that an open transaction may change is UNSTABLE_OFFSET_COMMIT, which
+//! - Up to version 7 the request has one group. From version 8 it has a list of groups, each with its own error (KIP-709).
+//! - A null topic list (from version 2) selects every topic that has a committed offset.
+//! - A partition without a committed offset returns -1, empty metadata and no error, even if the group is unknown.
+//! - An offset that was committed for an earlier topic with the same name is ignored.
+//! - With `require_stable` (version 7, KIP-447), an offset that an open transaction may change gets UNSTABLE_OFFSET_COMMIT, which
 //!   clients retry.
 //!
-//! Version 1 has no error of the whole; it stands in each partition. Version 5 brings the leader epoch (KIP-320), 9
-//! the member epoch of KIP-848, 10 names topics by id.
+//! Version 1 has no top-level error code, so the error is set on each partition. Version 5 adds the leader epoch (KIP-320) and
+//! version 9 the member epoch (KIP-848). Version 10 identifies topics by id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::request::RequestContext;
 
 /// The first version with a list of groups.
 const BATCH_VERSION: i16 = 8;
-/// Groups of one request that coordinators are asked about at the same time.
+/// Maximum number of groups of one request that are fetched concurrently.
 const GROUPS_AT_ONCE: usize = 64;
 
 pub(crate) async fn handle(
@@ -37,9 +37,9 @@ pub(crate) async fn handle(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if context.version >= BATCH_VERSION {
-        let mut seen = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         let mut groups = request.groups;
-        groups.retain(|group| seen.insert(group.group_id.clone()));
+        groups.retain(|group| visited.insert(group.group_id.clone()));
         let requires_stable = request.require_stable;
         let fetched = stream::iter(groups)
             .map(|group| fetch(broker, context, group, requires_stable))
@@ -57,10 +57,10 @@ pub(crate) async fn handle(
         topics.into_iter().map(topic).collect()
     });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    let only = fetch(broker, context, group, request.require_stable).await;
+    let result = fetch(broker, context, group, request.require_stable).await;
     OffsetFetchResponse {
-        error_code: only.error_code,
-        topics: only.topics.into_iter().map(single).collect(),
+        error_code: result.error_code,
+        topics: result.topics.into_iter().map(single).collect(),
         ..Default::default()
     }
 }
@@ -71,13 +71,13 @@ async fn fetch(
     request: OffsetFetchRequestGroup,
     requires_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let (asked, unknown) = resolve(broker, context, request.topics.clone());
+    let (requested, unknown) = resolve(broker, context, request.topics.clone());
     let caller = (request.member_id.is_some() || request.member_epoch >= 0).then(|| Caller {
         member: request.member_id.clone().unwrap_or_default(),
         generation: request.member_epoch,
         ..Caller::default()
     });
-    let fetch = FetchOffsets { group: request.group_id.clone(), caller, topics: asked, requires_stable };
+    let fetch = FetchOffsets { group: request.group_id.clone(), caller, topics: requested, requires_stable };
     match broker.coordinators.call(&request.group_id, fetch).await.flatten() {
         Ok(topics) => {
             let known = topics.into_iter().filter_map(|topic| respond(broker, context, topic));
@@ -87,7 +87,7 @@ async fn fetch(
                 ..Default::default()
             }
         }
-        // Clients older than Kafka 3.9 know of no other way to look for the coordinator again.
+        // Clients older than Kafka 3.9 look up the coordinator again only after NOT_COORDINATOR.
         Err(ErrorCode::CoordinatorNotAvailable) => refuse(context, request, ErrorCode::NotCoordinator),
         Err(error) => refuse(context, request, error),
     }
@@ -95,18 +95,18 @@ async fn fetch(
 
 type Asked = Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>;
 
-/// What to ask the coordinator, and the answers for topic ids that name nothing.
+/// Returns the partitions to fetch from the coordinator, and error results for unknown topic ids.
 fn resolve(
     broker: &Broker,
     context: &RequestContext,
     topics: Option<Vec<OffsetFetchRequestTopics>>,
 ) -> (Asked, Vec<OffsetFetchResponseTopics>) {
     let Some(topics) = topics else { return (None, Vec::new()) };
-    let (image, mut asked, mut unknown) = (broker.image(), Vec::with_capacity(topics.len()), Vec::new());
-    let mut seen = BTreeSet::new();
+    let (image, mut requested, mut unknown) = (broker.image(), Vec::with_capacity(topics.len()), Vec::new());
+    let mut visited = BTreeSet::new();
     for mut topic in topics {
         let (name, id) = (topic.name.clone(), topic.topic_id);
-        topic.partition_indexes.retain(|index| seen.insert((name.clone(), id, *index)));
+        topic.partition_indexes.retain(|index| visited.insert((name.clone(), id, *index)));
         let name = match context.version {
             10.. => image.topic_by_id(TopicId(topic.topic_id)).map(|topic| topic.name.clone()),
             _ => Some(topic.name.clone()),
@@ -114,15 +114,15 @@ fn resolve(
         match name {
             Some(name) => {
                 let indexes = topic.partition_indexes.into_iter().map(PartitionIndex).collect();
-                asked.push((name, TopicId(topic.topic_id), indexes));
+                requested.push((name, TopicId(topic.topic_id), indexes));
             }
             None => unknown.push(failed(topic, ErrorCode::UnknownTopicId)),
         }
     }
-    (Some(asked), unknown)
+    (Some(requested), unknown)
 }
 
-/// `None` for a topic that this version can only name by an id it does not have.
+/// Builds the result for a topic. Returns `None` if this version needs a topic id and the topic has none.
 fn respond(
     broker: &Broker,
     context: &RequestContext,
@@ -168,7 +168,7 @@ fn failed(topic: OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchRespo
     OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
-/// The form of the versions with one group.
+/// Converts a topic result to the format of the single-group versions.
 fn single(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,

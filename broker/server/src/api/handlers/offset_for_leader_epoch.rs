@@ -1,11 +1,11 @@
-//! OffsetForLeaderEpoch (key 23, versions 2-4): where a leader epoch ended, so that a reader finds out whether its log
-//! parted from the leader's (KIP-101, KIP-279, KIP-320).
+//! OffsetForLeaderEpoch (key 23, versions 2-4): returns the end offset of a leader epoch, so that a reader can detect whether its
+//! log has diverged from the leader's (KIP-101, KIP-279, KIP-320).
 //!
-//! - Answers the largest epoch at or below the one asked for, with the start of the next one; the newest epoch ends at
-//!   the log end. An epoch before every one of the log ended where the first of them began.
-//! - Epoch -1, or one that is newer than the leader's, is (-1, -1) without an error.
-//! - A client that states its leader epoch is held to it: FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
-//! - Only the leader answers. `replica_id` (version 3) makes no difference, as in Apache Kafka.
+//! - The response has the largest epoch that is not above the requested one, and the start offset of the next epoch. The newest
+//!   epoch ends at the log end offset. An epoch older than all epochs in the log ends at the start of the first epoch.
+//! - Epoch -1, or an epoch newer than the leader's, returns (-1, -1) without an error.
+//! - If the client sends its current leader epoch, a mismatch gets FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
+//! - Only the leader serves the request. As in Apache Kafka, `replica_id` (version 3) is ignored.
 
 use std::sync::Arc;
 
@@ -48,9 +48,9 @@ fn answer(
     request: &OffsetForLeaderPartition,
     found: Result<(LeaderEpoch, Offset), ErrorCode>,
 ) -> EpochEndOffset {
-    let nothing = EpochEndOffset { partition: request.partition, ..EpochEndOffset::default() };
+    let empty = EpochEndOffset { partition: request.partition, ..EpochEndOffset::default() };
     match found {
-        Ok((epoch, end)) => EpochEndOffset { leader_epoch: epoch.0, end_offset: end.0, ..nothing },
-        Err(code) => EpochEndOffset { error_code: code.code(), ..nothing },
+        Ok((epoch, end)) => EpochEndOffset { leader_epoch: epoch.0, end_offset: end.0, ..empty },
+        Err(code) => EpochEndOffset { error_code: code.code(), ..empty },
     }
 }

@@ -1,21 +1,20 @@
 //! Produce (key 0, versions 0-13): appends one record batch per partition.
 //!
-//! - The appends happen before the first await, so that requests of one connection are appended in order; `acks=all`
-//!   then waits for the high watermark of all partitions together, at most `timeout_ms`. What is refused while requests
-//!   before it are unanswered is tried again after them.
-//! - `acks=0` has no answer; a failure closes the connection, which is how such a client learns of it.
-//! - What is appended and not committed in time has an error, and its offset.
-//! - Each partition succeeds or fails by itself. A retry of an idempotent producer is answered with the first try's
-//!   offset.
-//! - Topics are named by id from version 13 on (KIP-516). Version 8 names the records to blame (KIP-467), version 10
-//!   the new leader (KIP-951).
-//! - Internal topics are written by coordinators alone, except to the client id `__admin_client`, as in Kafka.
-//! - The first batch of a transaction in a partition waits until the coordinator agrees (`agreement`). Records of a
-//!   transaction without a transactional id are TRANSACTIONAL_ID_AUTHORIZATION_FAILED; all of a request belong to one producer,
-//!   else INVALID_PRODUCER_ID_MAPPING.
+//! - The appends happen before the first await, so that the requests of one connection are appended in order. `acks=all` then
+//!   waits for the high watermarks of all partitions, at most `timeout_ms` in total. If a batch is rejected while earlier
+//!   requests are still pending, the append is retried after they complete.
+//! - `acks=0` has no response. A failure closes the connection, so that the client notices it.
+//! - A batch that is appended but not committed in time gets an error together with its offset.
+//! - Each partition succeeds or fails independently. A retry by an idempotent producer gets the offset of the first attempt.
+//! - From version 13, topics are identified by id (KIP-516). Version 8 reports the invalid records (KIP-467), and version 10
+//!   reports the new leader (KIP-951).
+//! - As in Kafka, only coordinators and the client id `__admin_client` may write to internal topics.
+//! - The first batch of a transaction in a partition waits until the coordinator has verified it (see `verification`).
+//!   Transactional records without a transactional id get TRANSACTIONAL_ID_AUTHORIZATION_FAILED. All transactional batches of a
+//!   request must belong to one producer; otherwise the error is INVALID_PRODUCER_ID_MAPPING.
 //!
-//! Versions 0 to 2 are advertised, because old librdkafka turns features off without them, and close the connection
-//! when they are used, as in Apache Kafka (KAFKA-18659).
+//! Versions 0 to 2 are advertised because old versions of librdkafka disable features without them. As in Apache Kafka, a request
+//! with one of these versions closes the connection (KAFKA-18659).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,9 +45,9 @@ const ACKS_LEADER: i16 = 1;
 const ACKS_ALL: i16 = -1;
 /// The client id that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-/// Records of a transaction come without its id.
+/// The error for transactional records in a request without a transactional id.
 const WITHOUT_ID: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
-/// The first version that knows zstd (KIP-110).
+/// The first version that supports zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
 
 pub(crate) async fn handle(
@@ -57,32 +56,32 @@ pub(crate) async fn handle(
     request: ProduceRequest,
 ) -> Answer<ProduceResponse> {
     let (acks, timeout_ms) = (request.acks, u64::try_from(request.timeout_ms).unwrap_or(0));
-    let mut tried = append_all(broker, context, &request);
-    if first_error(&tried).is_some() {
-        let is_late = context.turn.comes().await;
-        let agreements = verification::seek(broker, context, &request, &tried).await;
-        if is_late || !agreements.is_empty() {
-            append_refused(broker, context, &request, (&mut tried, &agreements));
+    let mut attempts = append_all(broker, context, &request);
+    if first_error(&attempts).is_some() {
+        let had_to_wait = context.turn.comes().await;
+        let verifications = verification::seek(broker, context, &request, &attempts).await;
+        if had_to_wait || !verifications.is_empty() {
+            append_refused(broker, context, &request, (&mut attempts, &verifications));
         }
     }
     drop(request);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     if acks == ACKS_NONE {
-        return match first_error(&tried) {
+        return match first_error(&attempts) {
             Some(error) => Answer::Close(format!("produce with acks=0 failed: {error}")),
             None => Answer::Silent,
         };
     }
-    commit_all(&mut tried, acks, deadline).await;
-    Answer::Send(respond(broker, context, tried))
+    commit_all(&mut attempts, acks, deadline).await;
+    Answer::Send(respond(broker, context, attempts))
 }
 
-/// What became of one partition of the request.
+/// The result of the append to one partition.
 struct Tried {
     index: i32,
     partition: Option<Arc<Partition>>,
     result: Result<Appended, Rejection>,
-    /// Where the records stand, committed or not.
+    /// The position of the appended records, whether or not they are committed.
     appended: Option<Appended>,
 }
 
@@ -93,33 +92,33 @@ struct TriedTopic {
 }
 
 fn append_all(broker: &Broker, context: &RequestContext, request: &ProduceRequest) -> Vec<TriedTopic> {
-    let (refusal, none) = (refusal(request), Agreements::new());
+    let (rejection, none) = (refusal(request), Agreements::new());
     let append_topic = |topic: &TopicProduceData| {
         let target = Target::of(topic, request.acks, (broker, context), &none);
-        let partitions = topic.partition_data.iter().map(|data| target.append(data, refusal)).collect();
+        let partitions = topic.partition_data.iter().map(|data| target.append(data, rejection)).collect();
         TriedTopic { name: target.name, id: target.id, partitions }
     };
     request.topic_data.iter().map(append_topic).collect()
 }
 
-/// Tries again what was refused.
+/// Retries the appends that were rejected.
 fn append_refused(
     broker: &Broker,
     context: &RequestContext,
     request: &ProduceRequest,
-    (tried, agreements): (&mut [TriedTopic], &Agreements),
+    (topic_attempt, verifications): (&mut [TriedTopic], &Agreements),
 ) {
-    let refusal = refusal(request);
-    for (topic, tried) in request.topic_data.iter().zip(tried) {
-        let target = Target::of(topic, request.acks, (broker, context), agreements);
-        let partitions = topic.partition_data.iter().zip(&mut tried.partitions);
-        for (data, tried) in partitions.filter(|(_, tried)| tried.result.is_err()) {
-            *tried = target.append(data, refusal);
+    let rejection = refusal(request);
+    for (topic, topic_attempt) in request.topic_data.iter().zip(topic_attempt) {
+        let target = Target::of(topic, request.acks, (broker, context), verifications);
+        let partitions = topic.partition_data.iter().zip(&mut topic_attempt.partitions);
+        for (data, topic_attempt) in partitions.filter(|(_, topic_attempt)| topic_attempt.result.is_err()) {
+            *topic_attempt = target.append(data, rejection);
         }
     }
 }
 
-/// What stands against the request as a whole.
+/// Returns the error that applies to the whole request, if any.
 fn refusal(request: &ProduceRequest) -> Option<ErrorCode> {
     let partitions = || request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let is_known = matches!(request.acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL);
@@ -132,8 +131,8 @@ fn refusal(request: &ProduceRequest) -> Option<ErrorCode> {
         .or((!is_known).then_some(ErrorCode::InvalidRequiredAcks))
 }
 
-/// What stands against a request because of the first batch of one partition. Kafka looks for transactional batches
-/// before anything else, and gives the whole request up where it finds what is no batch.
+/// Returns the request-level error that the first batch of a partition causes, if any. Kafka looks for transactional batches
+/// before all other checks, and fails the whole request if it finds data that is not a valid batch.
 fn objection(data: &PartitionProduceData, has_id: bool) -> Option<ErrorCode> {
     match header(data)? {
         Ok(header) => (header.attributes.is_transactional() && !has_id).then_some(WITHOUT_ID),
@@ -143,7 +142,7 @@ fn objection(data: &PartitionProduceData, has_id: bool) -> Option<ErrorCode> {
     }
 }
 
-/// The header of the first batch.
+/// Parses the header of the first batch.
 fn header(data: &PartitionProduceData) -> Option<Result<BatchHeader, BatchError>> {
     match &data.records {
         Some(Records::Bytes(records)) => Some(BatchHeader::parse(records)),
@@ -151,7 +150,7 @@ fn header(data: &PartitionProduceData) -> Option<Result<BatchHeader, BatchError>
     }
 }
 
-/// A topic that is written to.
+/// A topic that the request appends to.
 struct Target<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
@@ -166,7 +165,7 @@ impl<'a> Target<'a> {
         topic: &TopicProduceData,
         acks: i16,
         (broker, context): (&'a Broker, &'a RequestContext),
-        agreements: &'a Agreements,
+        verifications: &'a Agreements,
     ) -> Self {
         let adds = context.version >= verification::ADDS_VERSION;
         let is_verified = || broker.live.current().boolean(&keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
@@ -179,20 +178,20 @@ impl<'a> Target<'a> {
                 begins_at_zero: adds,
             },
         };
-        Self { broker, context, id: TopicId(topic.topic_id), name: topic.name.clone(), terms, agreements }
+        Self { broker, context, id: TopicId(topic.topic_id), name: topic.name.clone(), terms, agreements: verifications }
     }
 
-    fn append(&self, data: &PartitionProduceData, refusal: Option<ErrorCode>) -> Tried {
+    fn append(&self, data: &PartitionProduceData, request_error: Option<ErrorCode>) -> Tried {
         let index = data.index;
-        let refused = |rejection| Tried { index, partition: None, result: Err(rejection), appended: None };
-        // What concerns the records of the whole request is told first, then a partition that is not there, as in Kafka.
-        let partition = match (refusal, self.find(PartitionIndex(index))) {
+        let reject = |rejection| Tried { index, partition: None, result: Err(rejection), appended: None };
+        // As in Kafka, errors about the records of the whole request take precedence over an unknown partition.
+        let partition = match (request_error, self.find(PartitionIndex(index))) {
             (
                 Some(code @ (WITHOUT_ID | ErrorCode::InvalidProducerIdMapping | ErrorCode::CorruptMessage)),
                 _,
             )
             | (_, Err(code)) => {
-                return refused(Rejection::new(code, ""));
+                return reject(Rejection::new(code, ""));
             }
             (_, Ok(partition)) => partition,
         };
@@ -200,26 +199,26 @@ impl<'a> Target<'a> {
             Some(Records::Bytes(records)) => records.clone(),
             _ => Bytes::new(),
         };
-        if let Some(code) = refusal {
+        if let Some(code) = request_error {
             let form = check_produced_form(records, self.terms.zstd_allowed);
-            return refused(form.err().unwrap_or(Rejection::new(code, "")));
+            return reject(form.err().unwrap_or(Rejection::new(code, "")));
         }
         let result = self.terms(&partition, data).and_then(|terms| partition.produce(records, terms));
         let appended = result.as_ref().ok().copied();
         Tried { index, partition: Some(partition), result, appended }
     }
 
-    /// With what the coordinator gave, for a batch that needs it.
+    /// Returns the append options, including the verification guard if the batch needs one.
     fn terms(&self, partition: &Partition, data: &PartitionProduceData) -> Result<ProduceTerms, Rejection> {
         let mut terms = self.terms;
         let header = verification::transactional(data).filter(|_| !terms.transaction.is_unchecked);
-        let refused = |code| Rejection::new(code, "");
+        let reject = |code| Rejection::new(code, "");
         let guard =
-            header.map_or(Ok(None), |header| verification::guard(partition, &header)).map_err(refused)?;
+            header.map_or(Ok(None), |header| verification::guard(partition, &header)).map_err(reject)?;
         if guard.is_some() {
-            let agreement = self.agreements.get(&(partition.topic.clone(), partition.index.0));
-            let unasked = || Err(refused(ErrorCode::InvalidTxnState));
-            terms.transaction.guard = Some(agreement.cloned().unwrap_or_else(unasked)?);
+            let verification_result = self.agreements.get(&(partition.topic.clone(), partition.index.0));
+            let unverified = || Err(reject(ErrorCode::InvalidTxnState));
+            terms.transaction.guard = Some(verification_result.cloned().unwrap_or_else(unverified)?);
         }
         Ok(terms)
     }
@@ -238,16 +237,16 @@ impl<'a> Target<'a> {
     }
 }
 
-fn first_error(tried: &[TriedTopic]) -> Option<ErrorCode> {
-    let mut partitions = tried.iter().flat_map(|topic| &topic.partitions);
-    partitions.find_map(|tried| tried.result.as_ref().err().map(|rejection| rejection.code))
+fn first_error(attempt: &[TriedTopic]) -> Option<ErrorCode> {
+    let mut partitions = attempt.iter().flat_map(|topic| &topic.partitions);
+    partitions.find_map(|attempt| attempt.result.as_ref().err().map(|rejection| rejection.code))
 }
 
-/// Waits for every append until the deadline: for the in-sync replicas, or for the disk alone. One after the other is
-/// as soon as all at once, as none is answered before the last.
-async fn commit_all(tried: &mut [TriedTopic], acks: i16, deadline: Instant) {
-    for tried in tried.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let (Some(partition), Ok(appended)) = (&tried.partition, &tried.result) else { continue };
+/// Waits until the deadline for every append to be replicated to the ISR (`acks=all`) or only written to disk. Waiting in
+/// sequence is as fast as waiting concurrently, because the response needs all results.
+async fn commit_all(attempt: &mut [TriedTopic], acks: i16, deadline: Instant) {
+    for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let (Some(partition), Ok(appended)) = (&attempt.partition, &attempt.result) else { continue };
         let settled = async {
             if acks == ACKS_ALL {
                 partition.committed(appended).await
@@ -256,35 +255,35 @@ async fn commit_all(tried: &mut [TriedTopic], acks: i16, deadline: Instant) {
             }
         };
         if let Err(code) = timeout_at(deadline, settled).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
-            tried.result = Err(Rejection::new(code, ""));
+            attempt.result = Err(Rejection::new(code, ""));
         }
     }
 }
 
-fn respond(broker: &Broker, context: &RequestContext, tried: Vec<TriedTopic>) -> ProduceResponse {
+fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TriedTopic>) -> ProduceResponse {
     let mut leaders = Vec::new();
     let image = broker.image();
-    let mut respond_partition = |topic: Option<&TopicImage>, tried: Tried| {
+    let mut respond_partition = |topic: Option<&TopicImage>, attempt: Tried| {
         let is_moved =
-            matches!(&tried.result, Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower);
-        let moved = topic.filter(|_| is_moved).and_then(|topic| topic.partition(PartitionIndex(tried.index)));
+            matches!(&attempt.result, Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower);
+        let moved = topic.filter(|_| is_moved).and_then(|topic| topic.partition(PartitionIndex(attempt.index)));
         let leader = moved.filter(|moved| moved.leader != NodeId::NONE).map(|moved| {
             leaders.push(moved.leader);
             LeaderIdAndEpoch { leader_id: moved.leader.0, leader_epoch: moved.leader_epoch.0 }
         });
-        PartitionProduceResponse { current_leader: leader.unwrap_or_default(), ..answer(tried) }
+        PartitionProduceResponse { current_leader: leader.unwrap_or_default(), ..answer(attempt) }
     };
     let respond_topic = |topic: TriedTopic| {
         let known =
             if topic.name.is_empty() { image.topic_by_id(topic.id) } else { image.topic(&topic.name) };
-        let answered = topic.partitions.into_iter().map(|tried| respond_partition(known, tried));
+        let partitions = topic.partitions.into_iter().map(|attempt| respond_partition(known, attempt));
         TopicProduceResponse {
-            partition_responses: answered.collect(),
+            partition_responses: partitions.collect(),
             name: topic.name,
             topic_id: topic.id.0,
         }
     };
-    let responses = tried.into_iter().map(respond_topic).collect();
+    let responses = attempt.into_iter().map(respond_topic).collect();
     leaders.sort_unstable();
     leaders.dedup();
     let endpoint = |leader| {
@@ -297,17 +296,17 @@ fn respond(broker: &Broker, context: &RequestContext, tried: Vec<TriedTopic>) ->
     ProduceResponse { responses, node_endpoints, ..ProduceResponse::default() }
 }
 
-fn answer(tried: Tried) -> PartitionProduceResponse {
-    match (tried.result, tried.appended) {
-        (Ok(appended), _) => placed(tried.index, appended),
+fn answer(attempt: Tried) -> PartitionProduceResponse {
+    match (attempt.result, attempt.appended) {
+        (Ok(appended), _) => placed(attempt.index, appended),
         (Err(rejection), Some(appended)) => {
-            PartitionProduceResponse { error_code: rejection.code.code(), ..placed(tried.index, appended) }
+            PartitionProduceResponse { error_code: rejection.code.code(), ..placed(attempt.index, appended) }
         }
         (Err(rejection), None) => PartitionProduceResponse {
-            index: tried.index,
+            index: attempt.index,
             error_code: rejection.code.code(),
             base_offset: -1,
-            log_start_offset: tried
+            log_start_offset: attempt
                 .partition
                 .filter(|_| tells_log_start(rejection.code))
                 .map_or(-1, |partition| partition.log_start_offset().0),
@@ -330,7 +329,8 @@ fn placed(index: i32, appended: Appended) -> PartitionProduceResponse {
     }
 }
 
-/// Kafka knows the log start by the time it judges records and sequences; it does not tell it with other errors.
+/// Returns true if Kafka reports the log start offset with this error. Kafka has the offset only when it validates records and
+/// sequences.
 fn tells_log_start(code: ErrorCode) -> bool {
     !matches!(
         code,
@@ -362,13 +362,13 @@ mod tests {
             log_start_offset: Offset(2),
             leader_epoch: LeaderEpoch(0),
         };
-        let told = |appended| {
+        let response = |appended| {
             let result = Err(Rejection::new(ErrorCode::RequestTimedOut, ""));
-            let told = answer(Tried { index: 1, partition: None, result, appended });
-            assert_eq!((told.index, told.error_code), (1, ErrorCode::RequestTimedOut.code()));
-            (told.base_offset, told.log_append_time_ms, told.log_start_offset)
+            let response = answer(Tried { index: 1, partition: None, result, appended });
+            assert_eq!((response.index, response.error_code), (1, ErrorCode::RequestTimedOut.code()));
+            (response.base_offset, response.log_append_time_ms, response.log_start_offset)
         };
-        assert_eq!(told(Some(appended)), (7, 5, 2));
-        assert_eq!(told(None), (-1, -1, -1));
+        assert_eq!(response(Some(appended)), (7, 5, 2));
+        assert_eq!(response(None), (-1, -1, -1));
     }
 }

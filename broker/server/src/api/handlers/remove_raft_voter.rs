@@ -1,7 +1,7 @@
-//! RemoveRaftVoter (key 81, version 0): makes a voter of the metadata quorum an observer (KIP-853).
+//! RemoveRaftVoter (key 81, version 0): demotes a voter of the metadata quorum to an observer (KIP-853).
 //!
-//! - Answered when the new set is committed. A leader that is removed gives up then.
-//! - VOTER_NOT_FOUND for a replica that does not vote; the only voter stays.
+//! - The response is sent when the new voter set is committed. If the leader was removed, it resigns at that point.
+//! - VOTER_NOT_FOUND if the replica is not a voter. The last voter cannot be removed.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(crate) async fn handle(
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
     let key = ReplicaKey { id: NodeId(request.voter_id), directory_id: request.voter_directory_id };
-    let asked = PeerRequest::RemoveVoter(key);
-    let (error_code, error_message) = change_voters(broker, request.cluster_id.as_deref(), asked).await;
+    let peer_request = PeerRequest::RemoveVoter(key);
+    let (error_code, error_message) = change_voters(broker, request.cluster_id.as_deref(), peer_request).await;
     RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
 }

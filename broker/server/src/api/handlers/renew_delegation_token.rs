@@ -1,7 +1,8 @@
-//! RenewDelegationToken (key 39, versions 1-2): a token lives longer, up to its latest end.
+//! RenewDelegationToken (key 39, versions 1-2): extends the expiry time of a token, up to its maximum lifetime.
 //!
-//! - The request has the secret of the token, not its id.
-//! - Its owner and those whom it names may: DELEGATION_TOKEN_OWNER_MISMATCH for others, DELEGATION_TOKEN_EXPIRED once it is too late.
+//! - The request identifies the token by its secret, not by its id.
+//! - Only the owner and the renewers may renew a token. Other users get DELEGATION_TOKEN_OWNER_MISMATCH. An expired token gets
+//!   DELEGATION_TOKEN_EXPIRED.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// When a token expires that was not changed.
+/// The expiry timestamp in an error response.
 pub(super) const NEVER: i64 = -1;
 
 pub(crate) async fn handle(
@@ -23,39 +24,39 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
-    let refused = |code: ErrorCode| RenewDelegationTokenResponse {
+    let reject = |code: ErrorCode| RenewDelegationTokenResponse {
         error_code: code.code(),
         expiry_timestamp_ms: NEVER,
         ..Default::default()
     };
     if !context.may_have_tokens() {
-        return refused(ErrorCode::DelegationTokenRequestNotAllowed);
+        return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    if let Some(answer) = forward(broker, context, &request).await {
-        return answer;
+    if let Some(response) = forward(broker, context, &request).await {
+        return response;
     }
     let (token_id, period_ms) = match find(broker, request.hmac).await {
         Ok(id) => (id, request.renew_period_ms),
-        Err(code) => return refused(code),
+        Err(code) => return reject(code),
     };
     let requester = context.principal.to_string().into();
     let renewed = broker.quorum.submit(RenewToken { token_id, requester, period_ms }).await;
     match renewed.and_then(|expires_at| expires_at) {
         Ok(expiry_timestamp_ms) => RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() },
-        Err(refusal) => refused(refusal.code),
+        Err(rejection) => reject(rejection.code),
     }
 }
 
-/// The id of the token with this secret.
+/// Returns the id of the token with this secret.
 pub(super) async fn find(broker: &Broker, secret: Bytes) -> Result<ByteString, ErrorCode> {
     let secrets = broker.config.security.tokens().ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let find = || secrets.find(secret.clone(), broker.quorum.committed());
     if let Some(id) = find().await {
         return Ok(id);
     }
-    // A controller that has just become active may not have heard of the last commits. An answer that changes nothing comes after
-    // them.
+    // A controller that has just become active may not have applied the latest commits. Submit an empty change, because its
+    // result arrives only after those commits.
     let settled = broker.quorum.submit(DeleteRules { filters: Vec::new() }).await;
-    settled.map_err(|refusal| refusal.code)?;
+    settled.map_err(|rejection| rejection.code)?;
     find().await.ok_or(ErrorCode::DelegationTokenNotFound)
 }

@@ -1,9 +1,11 @@
-//! SaslAuthenticate (key 36, versions 0-2): one message of a login.
+//! SaslAuthenticate (key 36, versions 0-2): processes one message of a SASL exchange.
 //!
-//! - The last answer says for how long the login holds; version 0 has no field for it.
-//! - SASL_AUTHENTICATION_FAILED in general words, `connection.failed.authentication.delay.ms` later, and the connection ends.
-//! - ILLEGAL_SASL_STATE where no SaslHandshake came before.
-//! - A refused access token is answered with the reason and no error; that comes with the next answer (RFC 7628).
+//! - The final response contains the session lifetime. Version 0 has no field for it.
+//! - A failure gets SASL_AUTHENTICATION_FAILED with a generic message after `connection.failed.authentication.delay.ms`. The
+//!   connection is then closed.
+//! - ILLEGAL_SASL_STATE if no SaslHandshake preceded the request.
+//! - If an access token is rejected, the response contains the reason but no error code. The next response has the error code
+//!   (RFC 7628).
 //!
 //! Source: `SaslServerAuthenticator` of Apache Kafka.
 
@@ -21,7 +23,7 @@ use crate::request::session::Expects;
 use crate::request::{Answer, Close, RequestContext, Response};
 use crate::security::{Accounts, KnownToken};
 
-const WITHOUT_KEYS: &str = "the keys that sign access tokens have yet to be read";
+const WITHOUT_KEYS: &str = "the signing keys for access tokens are not loaded yet";
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -48,29 +50,30 @@ pub(crate) async fn handle(
     response.into()
 }
 
-/// A message without a request around it. A failure has no answer.
+/// Handles a raw SASL token that has no Kafka request header. A failure closes the connection without a response.
 pub(crate) fn handle_bare(broker: Arc<Broker>, context: RequestContext, message: Bytes) -> Response {
     Box::pin(async move {
         let Some(token) = prepare(&broker, &context, &message).await else {
             return Err(Close::because(WITHOUT_KEYS.to_owned()));
         };
-        let Ok((answer, _)) = take(&broker, &context, &message, token) else {
+        let Ok((response, _)) = take(&broker, &context, &message, token) else {
             hold_back(&broker, &context).await;
             return Err(Close::because(context.session.refusal().unwrap_or_default()));
         };
         let mut encoder = Encoder::new();
-        encoder.i32(i32::try_from(answer.len()).unwrap_or(i32::MAX));
-        encoder.slice(&answer);
+        encoder.i32(i32::try_from(response.len()).unwrap_or(i32::MAX));
+        encoder.slice(&response);
         Ok(Some(encoder))
     })
 }
 
-/// Waits for what a message is judged by: keys of access tokens, and the delegation token that it names, if it names one. `None`
-/// where there are no keys: the client is better off with another try than with a refusal.
+/// Waits for the data that is needed to verify a message: the signing keys for access tokens, and the delegation token that the
+/// message refers to, if any. Returns `None` if the keys are not available, so that the client can retry instead of being
+/// rejected.
 async fn prepare(broker: &Broker, context: &RequestContext, message: &[u8]) -> Option<Option<KnownToken>> {
     let security = &broker.config.security;
-    if let Some(logins) = security.logins(&context.listener.name)
-        && !logins.await_key(message).await
+    if let Some(sasl) = security.logins(&context.listener.name)
+        && !sasl.await_key(message).await
     {
         return None;
     }
@@ -89,8 +92,8 @@ fn take(
     message: &[u8],
     token: Option<KnownToken>,
 ) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
-    let Some(logins) = broker.config.security.logins(&context.listener.name) else {
-        let reason = "SaslAuthenticate request received on a listener without a login".to_owned();
+    let Some(sasl) = broker.config.security.logins(&context.listener.name) else {
+        let reason = "SaslAuthenticate request received on a listener without SASL".to_owned();
         return Err((ErrorCode::IllegalSaslState, reason));
     };
     let image = broker.image_at(&context.listener);
@@ -105,21 +108,21 @@ fn take(
     };
     let (session, audit) = (&context.session, &broker.config.audit);
     let claimed = audit.is_on().then(|| session.claimed_user(message)).flatten().unwrap_or_default();
-    let was_refused = session.complaint().is_some();
+    let was_rejected = session.complaint().is_some();
     let accounts = Accounts { secret: &broker.cluster_id, credentials: &credentials, token };
-    let taken = session.take(message, &logins, accounts);
-    let told = taken.as_ref().err().map(|(_, told)| told.clone());
-    let failure = session.complaint().or_else(|| session.refusal()).or(told);
-    // A refused access token has failed before the client acknowledges that.
-    if let Some(reason) = failure.filter(|_| !was_refused) {
+    let result = session.take(message, &sasl, accounts);
+    let client_message = result.as_ref().err().map(|(_, client_message)| client_message.clone());
+    let failure = session.complaint().or_else(|| session.refusal()).or(client_message);
+    // A rejected access token counts as a failure immediately, before the client acknowledges the rejection.
+    if let Some(reason) = failure.filter(|_| !was_rejected) {
         audit.login(context, &format!("User:{claimed}"), Some(&reason));
-    } else if taken.is_ok() && session.expects() == Expects::Requests {
+    } else if result.is_ok() && session.expects() == Expects::Requests {
         audit.login(context, &session.principal().to_string(), None);
     }
-    taken
+    result
 }
 
-/// Slows down whoever tries passwords.
+/// Counts a failed authentication and delays the response, to slow down password guessing.
 pub(super) async fn hold_back(broker: &Broker, context: &RequestContext) {
     broker.metrics.connections.of(&context.listener.name).unauthenticated();
     let delay = broker.config.properties.int(&security::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);

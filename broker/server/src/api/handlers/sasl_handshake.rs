@@ -1,9 +1,9 @@
-//! SaslHandshake (key 17, versions 0-1): the client names the mechanism by which it logs in.
+//! SaslHandshake (key 17, versions 0-1): the client selects a SASL mechanism.
 //!
-//! - UNSUPPORTED_SASL_MECHANISM with those that the listener offers, and the connection ends.
-//! - ILLEGAL_SASL_STATE where nobody logs in, within a second after a login, and in the midst of one.
-//! - After version 0 the messages of the mechanism follow with nothing but their size before them.
-//! - On a connection that is logged in it begins the renewal of the login (KIP-368).
+//! - An unsupported mechanism gets UNSUPPORTED_SASL_MECHANISM and the listener's mechanisms. The connection is then closed.
+//! - ILLEGAL_SASL_STATE on a listener without SASL, during an authentication, and within one second after an authentication.
+//! - After a version 0 handshake, the client sends raw SASL tokens with only a size prefix.
+//! - On an authenticated connection, the request starts re-authentication (KIP-368).
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
-    let Some(logins) = broker.config.security.logins(&context.listener.name) else {
+    let Some(sasl) = broker.config.security.logins(&context.listener.name) else {
         let error_code = ErrorCode::IllegalSaslState.code();
         return SaslHandshakeResponse { error_code, mechanisms: Vec::new() };
     };
-    let begun = context.session.begin(&request.mechanism, context.version == 0, &logins);
-    if begun == Err(ErrorCode::UnsupportedSaslMechanism) {
+    let result = context.session.begin(&request.mechanism, context.version == 0, &sasl);
+    if result == Err(ErrorCode::UnsupportedSaslMechanism) {
         hold_back(broker, context).await;
     }
-    let mechanisms = logins.mechanisms().map(|mechanism| mechanism.name().into()).collect();
-    SaslHandshakeResponse { error_code: begun.err().unwrap_or(ErrorCode::None).code(), mechanisms }
+    let mechanisms = sasl.mechanisms().map(|mechanism| mechanism.name().into()).collect();
+    SaslHandshakeResponse { error_code: result.err().unwrap_or(ErrorCode::None).code(), mechanisms }
 }

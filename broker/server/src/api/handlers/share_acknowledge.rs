@@ -1,6 +1,6 @@
 //! ShareAcknowledge (key 79, versions 1-2): accept, release or reject records without fetching more (KIP-932).
 //!
-//! - The acknowledgements of a partition are taken as a whole or not at all, and are stored before the response.
+//! - The acknowledgements of a partition are applied atomically, and are stored before the response is sent.
 //! - The request needs an open session. Epoch -1 closes it and releases the member's other records.
 //! - Version 2 renews locks (KIP-1222).
 
@@ -23,7 +23,7 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    share_acknowledge(broker, context, request).await.unwrap_or_else(|refusal| refused!(Response, refusal))
+    share_acknowledge(broker, context, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
 }
 
 async fn share_acknowledge(
@@ -37,18 +37,18 @@ async fn share_acknowledge(
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
     broker.shares.advance(context, &session, request.share_session_epoch)?;
-    let mut named = Acknowledgements::new();
+    let mut acknowledgements = Acknowledgements::new();
     for topic in request.topics {
         for partition in topic.partitions {
             let batches = partition.acknowledgement_batches.into_iter().map(acknowledgement);
-            named
+            acknowledgements
                 .entry((TopicId(topic.topic_id), PartitionIndex(partition.partition_index)))
                 .or_default()
                 .extend(batches);
         }
     }
     let access = Access::of(broker, context, "ShareAcknowledge");
-    let results = acknowledge(broker, access.as_ref(), &session, named, request.is_renew_ack).await;
+    let results = acknowledge(broker, access.as_ref(), &session, acknowledgements, request.is_renew_ack).await;
     if request.share_session_epoch == CLOSING_EPOCH {
         broker.shares.close(&session);
     }

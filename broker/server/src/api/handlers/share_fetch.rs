@@ -1,8 +1,9 @@
 //! ShareFetch (key 78, versions 1-2): acknowledge records, and acquire the next ones, within a share session (KIP-932).
 //!
-//! - Epoch 0 opens the session and may carry no acknowledgements. Epoch -1 closes it, fetches nothing and releases the rest.
-//! - The response has the partitions that the request names, and the others that have records or an error.
-//! - Version 2 may ask for an exact number of records (KIP-1206), or only renew locks (KIP-1222).
+//! - Epoch 0 opens the session and must not have acknowledgements. Epoch -1 closes the session, fetches nothing and releases the
+//!   member's remaining records.
+//! - The response contains the partitions in the request, and any other partition of the session that has records or an error.
+//! - Version 2 can request an exact number of records (KIP-1206), or only renew locks (KIP-1222).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,15 +29,15 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::share::{Delivery, Fetch};
 
-/// The acquire mode that asks for an exact number of records.
+/// The acquire mode that requests an exact number of records.
 const RECORD_LIMIT: i8 = 1;
 
-/// The acknowledgements of a request, for every partition that it names.
+/// The acknowledgements for each partition in a request.
 pub(super) type Acknowledgements = BTreeMap<TopicPartition, Vec<Acknowledgement>>;
 pub(super) type Results = BTreeMap<TopicPartition, PartitionData>;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    share_fetch(broker, context, request).await.unwrap_or_else(|refusal| refused!(Response, refusal))
+    share_fetch(broker, context, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
 }
 
 async fn share_fetch(
@@ -46,10 +47,10 @@ async fn share_fetch(
 ) -> Result<Response, Refusal> {
     check_enabled(broker, ModernType::Share)?;
     let session = SessionKey::new(request.group_id.as_deref(), request.member_id.as_deref())?;
-    let (epoch, named) = (request.share_session_epoch, take_acknowledgements(&mut request));
+    let (epoch, acknowledgements) = (request.share_session_epoch, take_acknowledgements(&mut request));
     let only_renews =
         [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] == [0; 4];
-    if epoch == OPENING_EPOCH && named.values().any(|all| !all.is_empty())
+    if epoch == OPENING_EPOCH && acknowledgements.values().any(|all| !all.is_empty())
         || request.is_renew_ack && !only_renews
     {
         return Err(ErrorCode::InvalidRequest.into());
@@ -57,31 +58,31 @@ async fn share_fetch(
     let mut fetch = fetch_of(broker, context, &request, session.clone());
     let advanced = broker.shares.advance(context, &session, epoch);
     if advanced == Err(ErrorCode::ShareSessionLimitReached) {
-        // Clients ask again at once.
+        // Delay the error, because clients retry immediately.
         sleep_until(fetch.deadline).await;
     }
     advanced?;
     let forgotten =
         request.forgotten_topics_data.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
-    let added: Partitions = named.keys().copied().collect();
-    let mut wanted = broker.shares.partitions(&session, &added, &forgotten.collect())?;
+    let added: Partitions = acknowledgements.keys().copied().collect();
+    let mut partitions = broker.shares.partitions(&session, &added, &forgotten.collect())?;
     if epoch == CLOSING_EPOCH || request.is_renew_ack {
-        wanted.clear();
+        partitions.clear();
     }
     let access = Access::of(broker, context, "ShareFetch");
     let mut rejected = Vec::new();
-    wanted.retain(|partition| {
+    partitions.retain(|partition| {
         let error = check_read(access.as_ref(), partition).err();
         rejected.extend(error.map(|code| (*partition, code)));
         error.is_none()
     });
     if rejected.iter().any(|(_, code)| *code == ErrorCode::UnknownTopicId) {
-        // The client must learn of a deleted topic without waiting for records of the others.
+        // Report a deleted topic immediately, without waiting for records of the other topics.
         fetch.deadline = tokio::time::Instant::now();
     }
     let acquisition_lock_timeout_ms = fetch.settings.lock_ms;
-    let acknowledged = acknowledge(broker, access.as_ref(), &session, named, request.is_renew_ack);
-    let (mut results, fetched) = join(acknowledged, broker.shares.fetch(fetch, &wanted)).await;
+    let acknowledged = acknowledge(broker, access.as_ref(), &session, acknowledgements, request.is_renew_ack);
+    let (mut results, fetched) = join(acknowledged, broker.shares.fetch(fetch, &partitions)).await;
     if epoch == CLOSING_EPOCH {
         broker.shares.close(&session);
     }
@@ -101,14 +102,14 @@ async fn share_fetch(
 }
 
 fn take_acknowledgements(request: &mut Request) -> Acknowledgements {
-    let mut named = Acknowledgements::new();
+    let mut acknowledgements = Acknowledgements::new();
     for topic in request.topics.drain(..) {
         for partition in topic.partitions {
             let key = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
-            named.entry(key).or_default().extend(partition.acknowledgement_batches);
+            acknowledgements.entry(key).or_default().extend(partition.acknowledgement_batches);
         }
     }
-    named
+    acknowledgements
 }
 
 fn fetch_of(broker: &Broker, context: &RequestContext, request: &Request, session: SessionKey) -> Fetch {
@@ -134,21 +135,21 @@ fn check_read(access: Option<&Access>, (topic, _): &TopicPartition) -> Result<()
     access.map_or(Ok(()), |access| access.check_topic(Operation::Read, &ByteString::new(), topic.0))
 }
 
-/// Takes the acknowledgements before its first await, and resolves when they are stored.
+/// Applies the acknowledgements before the first await, then waits until they are stored.
 pub(super) async fn acknowledge(
     broker: &Broker,
     access: Option<&Access>,
     session: &SessionKey,
-    named: Acknowledgements,
+    acknowledgements: Acknowledgements,
     may_renew: bool,
 ) -> Results {
-    let all = named.into_iter().map(|(partition, batches)| {
-        let taken = (!batches.is_empty()).then(|| match check_read(access, &partition) {
+    let all = acknowledgements.into_iter().map(|(partition, batches)| {
+        let applied = (!batches.is_empty()).then(|| match check_read(access, &partition) {
             Ok(()) => broker.shares.acknowledge(session, partition, &batches, may_renew),
             Err(code) => Err(code),
         });
         async move {
-            let error = match taken {
+            let error = match applied {
                 Some(Ok(stored)) => stored.await.err(),
                 Some(Err(code)) => Some(code),
                 None => None,
@@ -167,7 +168,7 @@ pub(super) async fn acknowledge(
 
 /// Lists the results by topic, with the leaders of the partitions that have moved.
 pub(super) fn respond(broker: &Broker, context: &RequestContext, results: Results) -> Response {
-    let (image, mut response, mut named) = (broker.image(), Response::default(), BTreeSet::new());
+    let (image, mut response, mut listed_leaders) = (broker.image(), Response::default(), BTreeSet::new());
     for ((topic, index), mut data) in results {
         data.partition_index = index.0;
         if [data.error_code, data.acknowledge_error_code].contains(&ErrorCode::NotLeaderOrFollower.code()) {
@@ -180,7 +181,7 @@ pub(super) fn respond(broker: &Broker, context: &RequestContext, results: Result
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id: node_id, leader_epoch: partition.leader_epoch.0 };
                 let endpoint = NodeEndpoint { node_id, host, port: endpoint.port.into(), rack };
-                response.node_endpoints.extend(named.insert(node_id).then_some(endpoint));
+                response.node_endpoints.extend(listed_leaders.insert(node_id).then_some(endpoint));
             }
         }
         match response.responses.last_mut().filter(|last| last.topic_id == topic.0) {

@@ -1,6 +1,6 @@
-//! ShareGroupDescribe (key 77, version 1): epochs, members and assignments of share groups.
+//! ShareGroupDescribe (key 77, version 1): returns the epochs, members and assignments of share groups.
 //!
-//! - An unknown group and a group of another type are GROUP_ID_NOT_FOUND.
+//! - An unknown group or a group of another type gets GROUP_ID_NOT_FOUND.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! ShareGroupHeartbeat (key 76, version 1): join, stay in or leave a share group, and get partitions (KIP-932).
 //!
-//! - A field without a value means "as before", in the request and in the response.
-//! - A partition is assigned once its share coordinator has a state for it. The heartbeat that finds it without one begins that.
+//! - A null field means "unchanged", in the request and in the response.
+//! - A partition is assigned only after its state is initialized in the share coordinator. The first heartbeat that finds an
+//!   uninitialized partition starts the initialization.
 
 use std::sync::Arc;
 
@@ -34,14 +35,14 @@ pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, reque
     };
     let membership = match modern_groups::heartbeat(broker, context, ModernType::Share, request).await {
         Ok(membership) => membership,
-        Err(refusal) => return refused!(Response, refusal),
+        Err(rejection) => return refused!(Response, rejection),
     };
     if let Some(work) = membership.initialization {
         let broker = broker.clone();
         task::spawn(async move {
             let initialized = modern_groups::initialize(&broker, &group, work);
-            if let Some(Err(refusal)) = broker.coordinators.stopped().run_until_cancelled(initialized).await {
-                tracing::warn!(%group, code = %refusal.code, "share partitions are not initialized yet");
+            if let Some(Err(rejection)) = broker.coordinators.stopped().run_until_cancelled(initialized).await {
+                tracing::warn!(%group, code = %rejection.code, "cannot initialize share partitions yet");
             }
         });
     }

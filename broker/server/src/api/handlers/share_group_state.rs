@@ -1,4 +1,5 @@
-//! The five APIs of share coordinators, which brokers call (KIP-932). They have one shape: a group, and a result for each partition.
+//! The five share coordinator APIs, which brokers call (KIP-932). Each request has a group id, and each response has a result per
+//! partition.
 //!
 //! | API | key | versions |
 //! |---|---|---|
@@ -8,7 +9,7 @@
 //! | DeleteShareGroupState | 86 | 0 |
 //! | ReadShareGroupStateSummary | 87 | 0-1 |
 //!
-//! Version 1 has the number of finished records beyond the start, from which the lag follows (KIP-1226).
+//! Version 1 adds the number of completed records after the start offset, which is used to compute the lag (KIP-1226).
 
 use futures::{StreamExt as _, stream};
 use milena_core::share::{Operation, ShareKey, StateBatch, StateStep, Stored};
@@ -30,30 +31,30 @@ pub(crate) async fn handle<R: StateApi>(
     request.respond(results.buffered(PARTITIONS_AT_ONCE).collect().await)
 }
 
-/// One of the five.
+/// A share coordinator request.
 pub(crate) trait StateApi: Request {
-    /// A step for each partition.
+    /// Returns one coordinator step for each partition.
     fn steps(&self) -> Vec<StateStep>;
 
-    /// `results` are in the order of the steps.
+    /// Builds the response. `results` must be in the order of the steps.
     fn respond(&self, results: Vec<Result<Stored, ErrorCode>>) -> Self::Response;
 }
 
 macro_rules! state_apis {
-    ($($api:ident::{$request:ident, $topic:ident}: |$asked:ident| $operation:expr, |$stored:ident| { $($fields:tt)* };)*) => {
+    ($($api:ident::{$request:ident, $topic:ident}: |$requested:ident| $operation:expr, |$stored:ident| { $($fields:tt)* };)*) => {
         $(impl StateApi for messages::$request {
             fn steps(&self) -> Vec<StateStep> {
                 let all = self.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
                 let group = bytestring::ByteString::from(&*self.group_id);
                 let key = |topic, index| ShareKey { group: group.clone(), partition: (TopicId(topic), PartitionIndex(index)) };
-                all.map(|(topic, $asked)| StateStep(key(topic, $asked.partition), $operation)).collect()
+                all.map(|(topic, $requested)| StateStep(key(topic, $requested.partition), $operation)).collect()
             }
 
             fn respond(&self, results: Vec<Result<Stored, ErrorCode>>) -> Self::Response {
                 use messages::$api::PartitionResult;
                 let mut results = results.into_iter();
                 let topics = self.topics.iter().map(|topic| {
-                    let indexes = topic.partitions.iter().map(|asked| asked.partition);
+                    let indexes = topic.partitions.iter().map(|requested| requested.partition);
                     let partitions = indexes.zip(&mut results).map(|(partition, result)| match result {
                         Ok($stored) => PartitionResult { partition, $($fields)* ..Default::default() },
                         Err(code) => PartitionResult { partition, error_code: code.code(), ..Default::default() },

@@ -1,11 +1,11 @@
-//! SyncGroup (key 14, versions 0-5): the leader brings the assignment of the generation, every member takes its own.
+//! SyncGroup (key 14, versions 0-5): the leader sends the assignment for the generation, and each member receives its part.
 //!
-//! - The answer waits for the leader's request and until the assignment is committed.
-//! - A rebalance meanwhile is REBALANCE_IN_PROGRESS, another generation ILLEGAL_GENERATION.
-//! - A stable group answers at once with the assignment in force.
+//! - The response is sent when the leader's request has arrived and the assignment is committed.
+//! - If a rebalance starts in the meantime, the error is REBALANCE_IN_PROGRESS. A wrong generation gets ILLEGAL_GENERATION.
+//! - A stable group responds immediately with the current assignment.
 //!
-//! Version 3 brings static members (KIP-345); version 5 requires protocol type and name, and what differs from the
-//! group's, or is missing, is INCONSISTENT_GROUP_PROTOCOL (KIP-559).
+//! Version 3 adds static members (KIP-345). Version 5 requires the protocol type and name. If they are missing or differ from the
+//! group's, the error is INCONSISTENT_GROUP_PROTOCOL (KIP-559).
 
 use std::sync::Arc;
 

@@ -1,12 +1,14 @@
-//! TxnOffsetCommit (key 28, versions 0-5): store how far a group has read, as a part of a transaction.
+//! TxnOffsetCommit (key 28, versions 0-5): stores a group's offsets as part of a transaction.
 //!
-//! - The offsets count once the transaction is committed; until then OffsetFetch with `require_stable` is
+//! - The offsets take effect when the transaction commits. Until then, OffsetFetch with `require_stable` returns
 //!   UNSTABLE_OFFSET_COMMIT.
-//! - The producer must have added the group to its transaction. Version 5 is version 2 of the protocol and adds it (KIP-890).
-//! - From version 3 on members name their generation, as in OffsetCommit (KIP-447).
-//! - Topics and partitions that do not exist are UNKNOWN_TOPIC_OR_PARTITION; the others are stored all the same.
+//! - The producer must have added the group to its transaction. API version 5 uses transaction version 2 and adds the group
+//!   implicitly (KIP-890).
+//! - From version 3, members send their generation, as in OffsetCommit (KIP-447).
+//! - Unknown topics and partitions get UNKNOWN_TOPIC_OR_PARTITION. The other offsets are still stored.
 //!
-//! Up to version 1 COORDINATOR_LOAD_IN_PROGRESS is COORDINATOR_NOT_AVAILABLE, as its clients know no better.
+//! Up to version 1, COORDINATOR_LOAD_IN_PROGRESS is returned as COORDINATOR_NOT_AVAILABLE, because those clients do not handle
+//! it.
 
 use std::sync::Arc;
 
@@ -28,7 +30,7 @@ use crate::coordinator::{Coordinators, OFFSETS_TOPIC};
 use crate::request::RequestContext;
 use crate::transactions::{Asked, verify};
 
-/// The first version that adds the group by itself.
+/// The first version that adds the group to the transaction implicitly.
 const ADDS_VERSION: i16 = 5;
 
 pub(crate) async fn handle(
@@ -37,12 +39,12 @@ pub(crate) async fn handle(
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let topics = std::mem::take(&mut request.topics).into_iter().map(plain).collect();
-    let (known, mut answer) = Answer::begin(&broker.image(), false, topics);
+    let (known, mut results) = Answer::begin(&broker.image(), false, topics);
     if !known.is_empty() {
         let committed = commit(broker, context, request, known.clone()).await;
-        answer.take(&known, committed);
+        results.take(&known, committed);
     }
-    let topics = answer.topics.into_iter().map(|topic| respond(context, topic)).collect();
+    let topics = results.topics.into_iter().map(|topic| respond(context, topic)).collect();
     TxnOffsetCommitResponse { topics, ..Default::default() }
 }
 
@@ -75,7 +77,7 @@ async fn commit(
     broker.coordinators.call_at(partition, commit).await.flatten()
 }
 
-/// What shows the log that the partition is in the transaction.
+/// Verifies that the partition is in the transaction. Returns the verification guard for the append.
 async fn guard(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -85,7 +87,7 @@ async fn guard(
     let hosted = broker.partitions.of(OFFSETS_TOPIC, partition).map_err(|_| ErrorCode::NotCoordinator)?;
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
-    // Nothing has to be shown while the transaction is open here.
+    // No verification is needed if the transaction is already open in this partition.
     let guard = match hosted.guard((producer.id, producer.epoch), -1) {
         Ok(Some(guard)) => guard,
         Ok(None) => return Ok(0),
@@ -96,9 +98,9 @@ async fn guard(
     if !adds && !broker.live.current().boolean(&keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE) {
         return Ok(guard);
     }
-    let named = (OFFSETS_TOPIC.into(), partition.0);
-    let asked = Asked { id: request.transactional_id.clone(), producer, partitions: [named].into(), adds };
-    let code = verify(broker, &asked).await.into_values().next().unwrap_or_default();
+    let offsets_partition = (OFFSETS_TOPIC.into(), partition.0);
+    let verification = Asked { id: request.transactional_id.clone(), producer, partitions: [offsets_partition].into(), adds };
+    let code = verify(broker, &verification).await.into_values().next().unwrap_or_default();
     match code {
         ErrorCode::None => Ok(guard),
         ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),

@@ -1,6 +1,6 @@
-//! UnregisterBroker (key 64, version 0): a broker that is gone for good is forgotten.
+//! UnregisterBroker (key 64, version 0): removes the registration of a broker that has left the cluster permanently.
 //!
-//! - It leaves every ISR; its replicas stay assigned to it. BROKER_ID_NOT_REGISTERED where nobody knows it.
+//! - The broker is removed from every ISR, but its replicas stay assigned to it. An unknown broker gets BROKER_ID_NOT_REGISTERED.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
-    let forget = UnregisterBroker { broker: NodeId(request.broker_id) };
-    match broker.quorum.submit(forget).await.flatten() {
+    let unregister = UnregisterBroker { broker: NodeId(request.broker_id) };
+    match broker.quorum.submit(unregister).await.flatten() {
         Ok(()) => UnregisterBrokerResponse::default(),
-        Err(refusal) => UnregisterBrokerResponse {
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text()),
+        Err(rejection) => UnregisterBrokerResponse {
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.text()),
             ..Default::default()
         },
     }

@@ -1,10 +1,11 @@
-//! UpdateFeatures (key 57, versions 0-2): the cluster's finalized feature levels change.
+//! UpdateFeatures (key 57, versions 0-2): changes the cluster's finalized feature levels.
 //!
-//! - All changes of a request are made, or none: the first that is refused is named in the answer's message.
-//! - A level must be supported by the controller and by every registered broker, INVALID_UPDATE_VERSION otherwise; lower
-//!   levels need an upgrade type that says so.
-//! - `validate_only` (version 1 on) answers the same and changes nothing. Version 0 has no upgrade type: it upgrades.
-//! - Versions 0 and 1 name every feature in a success; version 2 says it once.
+//! - The changes of a request are applied atomically. The error message describes the first rejected change.
+//! - The controller and every registered broker must support the level; otherwise the error is INVALID_UPDATE_VERSION. Lowering a
+//!   level needs an upgrade type that allows a downgrade.
+//! - `validate_only` (from version 1) returns the same response but changes nothing. Version 0 has no upgrade type and always
+//!   means an upgrade.
+//! - On success, versions 0 and 1 have a result for each feature. Version 2 has only the top-level result.
 //! - REQUEST_TIMED_OUT after `timeout_ms`.
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use milena_protocol::messages::update_features::{
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-/// What Kafka says of a feature that was changed.
+/// The message that Kafka returns for a successfully updated feature.
 const SUCCESS: &str = "NONE";
 
 pub(crate) async fn handle(
@@ -37,7 +38,7 @@ pub(crate) async fn handle(
             let results = names.into_iter().filter(|_| context.version < 2).map(result).collect();
             UpdateFeaturesResponse { results, error_message: None, ..Default::default() }
         }
-        Err(refusal) => refused(refusal),
+        Err(rejection) => refused(rejection),
     }
 }
 

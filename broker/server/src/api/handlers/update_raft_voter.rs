@@ -1,8 +1,8 @@
-//! UpdateRaftVoter (key 82, version 0, controller listener): a voter tells the leader where it is reached, and which levels
-//! of `kraft.version` it knows (KIP-853).
+//! UpdateRaftVoter (key 82, version 0, controller listener): a voter reports its endpoints and its supported `kraft.version`
+//! levels to the leader (KIP-853).
 //!
-//! - What changed is recorded in the metadata log. Of static voters the leader keeps it in mind, for the log to name them when
-//!   `kraft.version` is raised.
+//! - Changes are recorded in the metadata log. For static voters, the leader keeps the data in memory and writes it to the log
+//!   when `kraft.version` is upgraded.
 
 use std::sync::Arc;
 
@@ -29,10 +29,10 @@ pub(crate) async fn handle(
         endpoints: wire::from_update(&request.listeners),
         kraft_versions: levels.min_supported_version..=levels.max_supported_version,
     };
-    let asked = PeerRequest::UpdateVoter { voter, epoch: LeaderEpoch(request.current_leader_epoch) };
-    match broker.quorum.ask_replica(asked).await {
-        Some(PeerAnswer::Plain(answer)) => {
-            wire::update_response(&answer, &broker.config.controller_listener_name())
+    let peer_request = PeerRequest::UpdateVoter { voter, epoch: LeaderEpoch(request.current_leader_epoch) };
+    match broker.quorum.ask_replica(peer_request).await {
+        Some(PeerAnswer::Plain(response)) => {
+            wire::update_response(&response, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),
     }

@@ -1,10 +1,11 @@
-//! Vote (key 52, versions 0-2, controller listener): one replica of the metadata quorum asks another for its vote.
+//! Vote (key 52, versions 0-2, controller listener): a candidate of the metadata quorum requests a replica's vote.
 //!
-//! - Granted once an epoch, to a candidate whose log is not behind; what was granted is on the disk before the answer.
-//! - Version 1 names the directories of both (KIP-853), version 2 may ask for a pre-vote, which changes nothing (KIP-996).
-//! - FENCED_LEADER_EPOCH for an older epoch, INVALID_VOTER_KEY for a request that means another replica.
+//! - A replica grants one vote per epoch, and only to a candidate whose log is not behind its own. The vote is on disk before the
+//!   response is sent.
+//! - Version 1 adds the directory ids of both replicas (KIP-853). Version 2 adds the pre-vote, which changes no state (KIP-996).
+//! - FENCED_LEADER_EPOCH for an older epoch. INVALID_VOTER_KEY if the request is addressed to another replica.
 //!
-//! The decision is `milena_core::raft`'s. Source: KIP-595.
+//! `milena_core::raft` decides the vote. Source: KIP-595.
 
 use std::sync::Arc;
 
@@ -26,12 +27,12 @@ pub(crate) async fn handle(
     if !broker.is_this_cluster(request.cluster_id.as_deref()) {
         return failed(ErrorCode::InconsistentClusterId).into();
     }
-    let Some(asked) = wire::from_vote_request(request) else {
+    let Some(requested) = wire::from_vote_request(request) else {
         return failed(ErrorCode::InvalidRequest).into();
     };
-    match broker.quorum.ask_replica(PeerRequest::Vote(asked)).await {
-        Some(PeerAnswer::Vote(answer, granted)) => {
-            wire::vote_response(&answer, granted, &broker.config.controller_listener_name()).into()
+    match broker.quorum.ask_replica(PeerRequest::Vote(requested)).await {
+        Some(PeerAnswer::Vote(response, granted)) => {
+            wire::vote_response(&response, granted, &broker.config.controller_listener_name()).into()
         }
         _ => failed(ErrorCode::BrokerNotAvailable).into(),
     }

@@ -1,10 +1,11 @@
 //! WriteTxnMarkers (key 27, versions 1-2): end transactions in partitions that this broker leads.
 //!
-//! - Coordinators send it, and `kafka-transactions --abort`. Each partition is answered once its marker is committed.
-//! - In `__consumer_offsets` the coordinator of the groups writes the marker, so that the offsets count from there on.
-//! - An older coordinator is TRANSACTION_COORDINATOR_FENCED, an older epoch INVALID_PRODUCER_EPOCH.
+//! - Transaction coordinators and `kafka-transactions --abort` send it. A partition's result is ready when its marker is
+//!   committed.
+//! - In `__consumer_offsets`, the group coordinator writes the marker, so that the transaction's offsets take effect with it.
+//! - An older coordinator epoch gets TRANSACTION_COORDINATOR_FENCED, and an older producer epoch gets INVALID_PRODUCER_EPOCH.
 //!
-//! Version 2 has the version of the transaction's protocol: from 2 on each transaction has its own epoch (KIP-890).
+//! API version 2 adds the transaction version. From transaction version 2, each transaction has a new producer epoch (KIP-890).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use crate::coordinator::{OFFSETS_TOPIC, end_batch};
 use crate::replica::partition::now;
 use crate::request::RequestContext;
 
-/// Partitions that wait for the commit of their markers at the same time.
+/// Maximum number of partitions that wait concurrently for their markers to be committed.
 const AT_ONCE: usize = 1024;
 
 pub(crate) async fn handle(
@@ -49,11 +50,11 @@ async fn write(broker: &Arc<Broker>, marker: WritableTxnMarker) -> WritableTxnMa
         coordinator_epoch: marker.coordinator_epoch,
         version: i16::from(marker.transaction_version),
     };
-    let named = marker.topics.into_iter().flat_map(|topic| {
+    let partitions = marker.topics.into_iter().flat_map(|topic| {
         let name = topic.name;
         topic.partition_indexes.into_iter().map(move |index| (name.clone(), index))
     });
-    let written = stream::iter(named).map(|(topic, index)| async move {
+    let written = stream::iter(partitions).map(|(topic, index)| async move {
         let code = end(broker, &topic, PartitionIndex(index), ended).await.err().unwrap_or_default();
         (topic, WritableTxnMarkerPartitionResult { partition_index: index, error_code: code.code() })
     });
@@ -78,7 +79,7 @@ async fn end(
     if topic == OFFSETS_TOPIC {
         let written = broker.coordinators.call_at(index, ended).await;
         return written.map_err(|code| match code {
-            // To be sent again, in the terms of a partition.
+            // Convert to a retriable partition error, so that the sender tries again.
             ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress
             | ErrorCode::NotCoordinator => ErrorCode::NotLeaderOrFollower,
@@ -89,6 +90,6 @@ async fn end(
     let AppendOrigin::Marker(marker) = origin else { return Err(ErrorCode::UnknownServerError) };
     let appended = partition.mark(&batch, marker)?;
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
-    let patience = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
-    timeout(patience, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    let request_timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
+    timeout(request_timeout, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }

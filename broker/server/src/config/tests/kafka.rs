@@ -1,11 +1,11 @@
-//! Every broker key with many values, in the file of a start: refused here where Apache Kafka refuses it, and only there.
+//! Tests every broker key with many values. At startup, Milena must reject exactly the values that Apache Kafka rejects.
 
 use std::collections::BTreeMap;
 
 use super::Config;
 use super::verdicts::{self, Comparison, Difference};
 
-/// What the values are laid over, as `Configurations.java` has it.
+/// The base configuration to which each value is added. It matches `Configurations.java`.
 const BASE: &[&str] = &[
     "process.roles=broker,controller",
     "node.id=1",
@@ -21,51 +21,51 @@ const DIFFERENCES: &[Difference] = &[
     Difference {
         keys: &["authorizer.class.name", "sasl.*.class", "ssl.engine.factory.class"],
         taken: true,
-        reason: "other authorizers and Java classes are not built, and nobody may believe that they are there",
+        reason: "other authorizers and Java classes are not supported, and users must not assume that they are active",
     },
     Difference {
         keys: &["config.providers", "remote.log.storage.system.enable", "unstable.api.versions.enable"],
         taken: true,
-        reason: "it is not built yet, and ignoring it would be worse",
+        reason: "the feature is not implemented yet, and ignoring the key would be worse",
     },
     Difference {
         keys: &["replica.selector.class"],
         taken: true,
-        reason: "Apache Kafka ends a little later, when it does not find the class",
+        reason: "Apache Kafka fails later, when it cannot find the class",
     },
     Difference {
         keys: &["log.dirs", "listeners"],
         taken: true,
-        reason: "Apache Kafka ends a little later, over a directory with two names or a port that there is not",
+        reason: "Apache Kafka fails later, on a directory with two names or an invalid port",
     },
     Difference {
         keys: &["log.cleaner.min.cleanable.ratio", "remote.log.manager.task.retry.jitter"],
         taken: true,
-        reason: "NaN is no share",
+        reason: "NaN is not a valid ratio",
     },
     Difference {
         keys: &["controller.quorum.voters"],
         taken: true,
-        reason: "a voter has one address, and others can reach it",
+        reason: "a voter must have exactly one address, and it must be routable",
     },
     Difference {
         keys: &["max.connections.per.ip.overrides"],
         taken: false,
-        reason: "addresses of IPv6 may have limits of their own",
+        reason: "IPv6 addresses can also have overrides",
     },
     Difference {
         keys: &["controller.listener.names"],
         taken: false,
-        reason: "names of listeners count in any case",
+        reason: "listener names are case-insensitive",
     },
     Difference {
         keys: &["controller.quorum.bootstrap.servers"],
         taken: false,
-        reason: "a process of both roles forms a quorum alone when it is told of no other",
+        reason: "a combined process forms a single-node quorum if no other controller is configured",
     },
 ];
 
-/// A start with further lines.
+/// Loads the base configuration with additional lines.
 fn start(lines: &[String]) -> Result<(), String> {
     let base = BASE.iter().map(|line| (*line).to_owned());
     let lines: Vec<String> = base.chain(lines.iter().cloned()).collect();
@@ -75,9 +75,9 @@ fn start(lines: &[String]) -> Result<(), String> {
 #[test]
 fn a_start_refuses_what_kafka_refuses() {
     let mut comparison = Comparison::new(DIFFERENCES);
-    for judged in verdicts::read().iter().filter(|judged| judged.kind == "broker") {
-        for (value, taken) in judged.values.iter().zip(&judged.verdicts[0]) {
-            comparison.add(judged.name, value, *taken, start(&[format!("{}={value}", judged.name)]));
+    for case in verdicts::read().iter().filter(|case| case.kind == "broker") {
+        for (value, accepted) in case.values.iter().zip(&case.verdicts[0]) {
+            comparison.add(case.name, value, *accepted, start(&[format!("{}={value}", case.name)]));
         }
     }
     comparison.finish();
@@ -86,19 +86,19 @@ fn a_start_refuses_what_kafka_refuses() {
 #[test]
 fn a_start_refuses_values_that_do_not_go_together() {
     let (mut comparison, all) = (Comparison::new(&[]), verdicts::read());
-    let alone = all.iter().filter(|judged| judged.kind == "broker").flat_map(|judged| {
-        let lines = judged.values.iter().map(|value| format!("{}={value}", judged.name));
-        lines.zip(judged.verdicts[0].iter().copied())
+    let alone = all.iter().filter(|case| case.kind == "broker").flat_map(|case| {
+        let lines = case.values.iter().map(|value| format!("{}={value}", case.name));
+        lines.zip(case.verdicts[0].iter().copied())
     });
     let alone: BTreeMap<String, bool> = alone.collect();
-    for judged in all.iter().filter(|judged| judged.kind == "together") {
-        let lines: Vec<String> = judged.name.split(' ').map(str::to_owned).collect();
-        // What differs by itself is in the list above.
+    for case in all.iter().filter(|case| case.kind == "together") {
+        let lines: Vec<String> = case.name.split(' ').map(str::to_owned).collect();
+        // Skip values that already differ from Kafka individually. `DIFFERENCES` lists them.
         if lines.iter().any(|line| start(std::slice::from_ref(line)).is_ok() != alone[line]) {
             continue;
         }
-        let ours = start(&lines).map_err(|message| format!("{}: {message}", judged.name));
-        comparison.add(judged.name, "", judged.verdicts[0][0], ours);
+        let ours = start(&lines).map_err(|message| format!("{}: {message}", case.name));
+        comparison.add(case.name, "", case.verdicts[0][0], ours);
     }
     comparison.finish();
 }

@@ -1,4 +1,4 @@
-//! Listeners that ask for a login which is not built, or lacks what it needs.
+//! Tests for listeners whose SASL configuration is unsupported or incomplete.
 
 use super::load;
 
@@ -14,7 +14,7 @@ const KEYS: &str = "sasl.oauthbearer.jwks.endpoint.url=http://localhost:1/keys";
 const HANDLER: &str = "listener.name.login.oauthbearer.sasl.server.callback.handler.class";
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
-/// Reads what secures the listeners; a message for what is wrong with it.
+/// Loads the security configuration of the listeners. Returns the error message if it is invalid.
 fn secured(lines: &[&str]) -> Result<(), String> {
     let lines: Vec<&str> = BASE.iter().chain(&["node.id=1"]).chain(lines).copied().collect();
     let mut config = load(&lines, &[]).map_err(|error| format!("{error:#}"))?;
@@ -53,11 +53,11 @@ fn access_tokens_need_keys_or_a_word_for_unsigned_ones() {
         (vec!["sasl.oauthbearer.jwks.endpoint.url=ftp://a/b".to_owned()], "no URL of http, https or file"),
         (vec![KEYS.to_owned(), "sasl.oauthbearer.sub.claim.name=".to_owned()], "must not be empty"),
     ] {
-        let refused =
+        let error =
             secured(&lines.iter().map(String::as_str).collect::<Vec<_>>()).err().unwrap_or_default();
         assert!(
-            refused.contains(expected) && refused.is_empty() == expected.is_empty(),
-            "{lines:?}: {refused}"
+            error.contains(expected) && error.is_empty() == expected.is_empty(),
+            "{lines:?}: {error}"
         );
     }
 }
@@ -66,13 +66,13 @@ fn access_tokens_need_keys_or_a_word_for_unsigned_ones() {
 fn nodes_and_other_mechanisms_have_no_access_tokens() {
     let among_nodes =
         ["inter.broker.listener.name=LOGIN", "sasl.mechanism.inter.broker.protocol=OAUTHBEARER", KEYS];
-    let refused = secured(&among_nodes).unwrap_err();
-    assert!(refused.contains("nodes log in at each other by PLAIN or SCRAM"), "{refused}");
+    let error = secured(&among_nodes).unwrap_err();
+    assert!(error.contains("nodes log in at each other by PLAIN or SCRAM"), "{error}");
     let scram = "sasl.enabled.mechanisms=SCRAM-SHA-256";
     secured(&[scram]).unwrap();
     let class = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
     let class = format!("listener.name.login.scram-sha-256.sasl.server.callback.handler.class={class}");
-    let refused = secured(&[scram, &class]).unwrap_err();
-    assert!(refused.contains("is not built for SCRAM-SHA-256"), "{refused}");
+    let error = secured(&[scram, &class]).unwrap_err();
+    assert!(error.contains("is not built for SCRAM-SHA-256"), "{error}");
     assert!(secured(&["sasl.enabled.mechanisms=GSSAPI"]).unwrap_err().contains("GSSAPI is not built"));
 }

@@ -1,4 +1,4 @@
-//! Coordinators of transactions on a broker whose leaderships and metadata change in steps that the test decides.
+//! Tests of transaction coordinators on a broker. Each test controls when leaderships and metadata change.
 
 use arc_swap::ArcSwap;
 use milena_core::transaction::{AddPartitions, End, Init, Markers, VERSION_WITH_EPOCHS};
@@ -17,32 +17,32 @@ struct Node {
     partitions: Partitions,
     coordinators: Coordinators<Transactions>,
     effects: mpsc::UnboundedReceiver<(Effect, CancellationToken)>,
-    /// What the broker acts on, and what its tasks see.
+    /// The image that the broker is applying. Its tasks see only the published image.
     newest: MetadataImage,
     shown: Arc<ArcSwap<MetadataImage>>,
     applied: watch::Sender<Offset>,
 }
 
 impl Node {
-    /// It leads the sole partition, and has started no coordinator.
+    /// Creates a node that leads the only partition and has not started a coordinator.
     async fn new() -> Self {
         let newest = mk_image_of(TRANSACTIONS_TOPIC, 1);
         let partitions = open(&MemDisk::new(), &newest).await;
-        let shown = Arc::new(ArcSwap::from_pointee(newest.clone()));
-        let (images, applied) = (shown.clone(), watch::Sender::default());
-        let surroundings = Surroundings {
+        let published = Arc::new(ArcSwap::from_pointee(newest.clone()));
+        let (images, applied) = (published.clone(), watch::Sender::default());
+        let context = Surroundings {
             node_id: NodeId(1),
             image: Arc::new(move || images.load_full()),
             applied: applied.subscribe(),
             partitions: partitions.clone(),
         };
-        let (named, effects) = mpsc::unbounded_channel();
-        let carry_out = move |effect, ended| drop(named.send((effect, ended)));
-        let coordinators = Coordinators::of_transactions(surroundings, &Properties::default(), carry_out);
-        Self { partitions, coordinators, effects, newest, shown, applied }
+        let (effect_sender, effects) = mpsc::unbounded_channel();
+        let execute = move |effect, cancel| drop(effect_sender.send((effect, cancel)));
+        let coordinators = Coordinators::of_transactions(context, &Properties::default(), execute);
+        Self { partitions, coordinators, effects, newest, shown: published, applied }
     }
 
-    /// Acts on the next epoch; the metadata stays as it is.
+    /// Applies a new leader epoch without publishing the new metadata.
     fn elect(&mut self, leader: NodeId) {
         let before = self.newest.clone();
         let topic_id = before.topic(TRANSACTIONS_TOPIC).unwrap().id.0;
@@ -59,9 +59,9 @@ impl Node {
         self.applied.send_replace(self.newest.next_offset());
     }
 
-    async fn call<Q: Question<Transactions>>(&self, question: Q) -> Q::Answer {
+    async fn call<Q: Question<Transactions>>(&self, request: Q) -> Q::Answer {
         self.serving().await;
-        self.coordinators.call(ID, question).await.unwrap()
+        self.coordinators.call(ID, request).await.unwrap()
     }
 
     async fn serving(&self) -> mpsc::Sender<Call<Transactions>> {
@@ -76,7 +76,7 @@ impl Node {
         tokio::time::timeout(PATIENCE, serving).await.expect("a coordinator")
     }
 
-    /// Commits a transaction, whose markers nobody writes.
+    /// Commits a transaction without writing its markers.
     async fn decide(&mut self) -> (Markers, CancellationToken) {
         self.coordinators.revive(SOLE);
         let (version, fresh) = (VERSION_WITH_EPOCHS, Some(ProducerId(7)));
@@ -90,13 +90,13 @@ impl Node {
 
     async fn markers(&mut self) -> (Markers, CancellationToken) {
         match tokio::time::timeout(PATIENCE, self.effects.recv()).await {
-            Ok(Some((Effect::WriteMarkers(markers), ended))) => (markers, ended),
+            Ok(Some((Effect::WriteMarkers(markers), cancel))) => (markers, cancel),
             other => panic!("no markers: {other:?}"),
         }
     }
 }
 
-/// By the older metadata another broker coordinates the id, and newer topics do not exist.
+/// In the older metadata, another broker is the coordinator of the id and newer topics do not exist.
 #[tokio::test]
 async fn decision_is_carried_out_once_the_metadata_has_the_new_leader() {
     let mut node = Node::new().await;
@@ -107,21 +107,21 @@ async fn decision_is_carried_out_once_the_metadata_has_the_new_leader() {
     assert_eq!(node.coordinators.ready(SOLE).await.map(drop), Err(ErrorCode::CoordinatorLoadInProgress));
     assert!(node.effects.is_empty());
     node.show();
-    let (loaded, ended) = node.markers().await;
+    let (loaded, cancel) = node.markers().await;
     assert_eq!(loaded, Markers { coordinator_epoch: 2, ..decided });
-    assert!(!ended.is_cancelled());
+    assert!(!cancel.is_cancelled());
 }
 
-/// Where a producer keeps its epoch, a writer that went on could end the next transaction.
+/// If the producer keeps its epoch, a marker writer that kept running could end the next transaction.
 #[tokio::test]
 async fn markers_end_with_their_coordinator_although_the_broker_leads_again() {
     let mut node = Node::new().await;
-    let (_, ended) = node.decide().await;
-    assert!(!ended.is_cancelled());
+    let (_, cancel) = node.decide().await;
+    assert!(!cancel.is_cancelled());
     node.elect(NodeId::NONE);
     node.elect(NodeId(1));
     node.show();
-    assert!(ended.is_cancelled());
+    assert!(cancel.is_cancelled());
     assert!(!node.markers().await.1.is_cancelled());
 }
 
@@ -129,7 +129,7 @@ async fn markers_end_with_their_coordinator_although_the_broker_leads_again() {
 async fn coordinator_whose_log_came_late_starts_without_a_call() {
     let node = Node::new().await;
     tokio::select! {
-        () = node.coordinators.keep_running() => panic!("it ended"),
+        () = node.coordinators.keep_running() => panic!("keep_running returned"),
         _ = node.serving() => {}
     }
 }
@@ -137,11 +137,11 @@ async fn coordinator_whose_log_came_late_starts_without_a_call() {
 #[tokio::test]
 async fn coordinator_stays_when_another_epoch_begins_with_its_leader() {
     let mut node = Node::new().await;
-    let (_, ended) = node.decide().await;
+    let (_, cancel) = node.decide().await;
     let calls = node.serving().await;
     node.elect(NodeId(1));
     node.show();
     assert_eq!(node.partitions.of(TRANSACTIONS_TOPIC, SOLE).unwrap().progress().leader_epoch, LeaderEpoch(1));
     assert!(calls.same_channel(&node.serving().await));
-    assert!(!ended.is_cancelled());
+    assert!(!cancel.is_cancelled());
 }

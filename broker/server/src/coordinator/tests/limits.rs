@@ -56,11 +56,11 @@ fn transaction_terms(machine: TransactionSettings) -> Terms<Transactions> {
     }
 }
 
-fn start_transactions(memory: &Memory, terms: Terms<Transactions>) -> mpsc::Sender<Call<Transactions>> {
+fn start_transactions(memory: &Memory, context: Terms<Transactions>) -> mpsc::Sender<Call<Transactions>> {
     let (calls, received) = mpsc::channel(CALLS_MAX);
     tokio::spawn(task::run(
         memory.clone(),
-        terms,
+        context,
         received,
         watch::Sender::new(false),
         CancellationToken::new(),
@@ -89,13 +89,13 @@ async fn transactional_ids_expire_within_the_batch_size_limit() {
 async fn removal_of_a_deleted_topic_is_retried_after_a_rejected_append() {
     let image = mk_image_of("t", 1);
     let topic = image.topic("t").unwrap().clone();
-    let surroundings = Surroundings {
+    let context = Surroundings {
         node_id: NodeId(1),
         image: Arc::new(Arc::default),
         applied: watch::channel(Offset::ZERO).1,
         partitions: open(&MemDisk::new(), &image).await,
     };
-    let coordinators = Coordinators::of_groups(surroundings, &Properties::default());
+    let coordinators = Coordinators::of_groups(context, &Properties::default());
     let memory = Memory::default();
     let (calls, stop, ready) = begin(&memory, DEADLINE);
     let (term, task) = ((topic.id, LeaderEpoch(0)), tokio::spawn(async {}));
@@ -127,7 +127,7 @@ async fn timeouts_do_not_accumulate_while_the_log_cannot_commit() {
     let memory = Memory::default();
     let (effects, turns) = (Arc::new(AtomicUsize::new(0)), watch::Sender::new(0));
     let (effect_count, turn_count) = (effects.clone(), turns.clone());
-    let terms = Terms {
+    let context = Terms {
         effects: Arc::new(move |_: Effect, _: CancellationToken| {
             effect_count.fetch_add(1, Ordering::Relaxed);
         }),
@@ -138,7 +138,7 @@ async fn timeouts_do_not_accumulate_while_the_log_cannot_commit() {
         }),
         ..transaction_terms(TransactionSettings { search_interval_ms: 1, ..Default::default() })
     };
-    let calls = start_transactions(&memory, terms);
+    let calls = start_transactions(&memory, context);
     let producer = Producer { id: ProducerId(1), epoch: ProducerEpoch(0) };
     let init = Init { id: "t".into(), timeout_ms: 1, expected: None, fresh: Some(producer.id), level: 2 };
     ask(&calls, Question::<Transactions>::into_request(init)).await.unwrap();

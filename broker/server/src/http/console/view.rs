@@ -23,7 +23,7 @@ use crate::request::{Origin, RequestContext, Turn};
 
 pub(super) struct BrokerView {
     pub(super) broker: Arc<Broker>,
-    /// Where the console acts for its users.
+    /// The listener that the console uses for its users' requests.
     pub(super) listener: Arc<Listener>,
 }
 

@@ -1,5 +1,5 @@
-//! The certificates that this process shows to clients, and those that it trusts. A page of their own shows these alone: the
-//! operator asks for it while authorities change.
+//! Metrics for the certificates that this process presents and trusts. They are also served on a separate page, which the
+//! operator polls during a CA rotation.
 
 use std::fmt;
 
@@ -9,29 +9,29 @@ use crate::security::{Known, Shown};
 
 const EXPIRY: Family = family(
     "milena_certificate_expiry_timestamp_seconds",
-    "When the certificate of a listener expires, since the epoch",
+    "Expiry time of the certificate of a listener, in seconds since the Unix epoch",
 );
 const SHOWN: Family =
     family("milena_certificate_info", "Always 1; the label is the SHA-256 of the certificate of a listener");
 const TRUSTED: Family = family(
     "milena_trusted_certificate_expiry_timestamp_seconds",
-    "When a certificate expires that a listener trusts, by its SHA-256",
+    "Expiry time of each certificate that a listener trusts, labelled with its SHA-256",
 );
 const STALE: Family = family(
     "milena_certificate_stale",
-    "1 where keys and certificates have changed and cannot be used, so that the former ones are",
+    "1 if changed keys or certificates cannot be loaded, so that the previous ones are still in use",
 );
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
-    let shown: Vec<_> = broker.map(|broker| broker.config.security.shown().collect()).unwrap_or_default();
-    let expiry = |shown: &Shown<'_>| shown.certificate.expires_at;
-    page.gauges(EXPIRY, shown.iter().map(|shown| ([("listener", shown.listener)], expiry(shown))))?;
-    page.gauges(SHOWN, shown.iter().map(|shown| (labels(shown.listener, &shown.certificate), 1)))?;
-    let trusted = shown.iter().flat_map(|shown| shown.trusted.iter().map(|known| (shown.listener, known)));
-    page.gauges(TRUSTED, trusted.map(|(listener, known)| (labels(listener, known), known.expires_at)))?;
-    page.gauges(STALE, shown.iter().map(|shown| ([("listener", shown.listener)], i64::from(shown.is_stale))))
+    let infos: Vec<_> = broker.map(|broker| broker.config.security.shown().collect()).unwrap_or_default();
+    let expiry = |infos: &Shown<'_>| infos.certificate.expires_at;
+    page.gauges(EXPIRY, infos.iter().map(|infos| ([("listener", infos.listener)], expiry(infos))))?;
+    page.gauges(SHOWN, infos.iter().map(|infos| (labels(infos.listener, &infos.certificate), 1)))?;
+    let trusted = infos.iter().flat_map(|infos| infos.trusted.iter().map(|certificate| (infos.listener, certificate)));
+    page.gauges(TRUSTED, trusted.map(|(listener, certificate)| (labels(listener, certificate), certificate.expires_at)))?;
+    page.gauges(STALE, infos.iter().map(|infos| ([("listener", infos.listener)], i64::from(infos.is_stale))))
 }
 
-fn labels<'a>(listener: &'a str, known: &'a Known) -> [(&'static str, &'a str); 2] {
-    [("listener", listener), ("sha256", &known.fingerprint)]
+fn labels<'a>(listener: &'a str, certificate: &'a Known) -> [(&'static str, &'a str); 2] {
+    [("listener", listener), ("sha256", &certificate.fingerprint)]
 }

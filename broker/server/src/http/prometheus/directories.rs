@@ -1,4 +1,4 @@
-//! How full the volumes of the log directories are.
+//! Free and total space of the volumes that hold the log directories.
 
 use std::fmt;
 
@@ -6,16 +6,16 @@ use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 use crate::replica::registry::absolute;
 
-const FREE: Family = family("milena_log_directory_free_bytes", "What may still be written to its volume");
-const TOTAL: Family = family("milena_log_directory_total_bytes", "Size of its volume");
+const FREE: Family = family("milena_log_directory_free_bytes", "Free space on the volume of a log directory");
+const TOTAL: Family = family("milena_log_directory_total_bytes", "Size of the volume of a log directory");
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
     let dirs = broker.map(|broker| broker.partitions.dirs()).unwrap_or_default();
-    let volume = |folder: &std::path::Path| crate::replica::registry::volume_bytes(folder).ok();
+    let volume = |path: &std::path::Path| crate::replica::registry::volume_bytes(path).ok();
     let rows: Vec<_> = dirs
         .iter()
         .filter_map(|dir| Some((absolute(&dir.folder).to_string_lossy().into_owned(), volume(&dir.folder)?)))
         .collect();
-    page.gauges(FREE, rows.iter().map(|(folder, (_, free))| ([("directory", &**folder)], *free)))?;
-    page.gauges(TOTAL, rows.iter().map(|(folder, (total, _))| ([("directory", &**folder)], *total)))
+    page.gauges(FREE, rows.iter().map(|(path, (_, free))| ([("directory", &**path)], *free)))?;
+    page.gauges(TOTAL, rows.iter().map(|(path, (total, _))| ([("directory", &**path)], *total)))
 }

@@ -1,4 +1,4 @@
-//! Where partitions end that groups read here and other brokers lead.
+//! Caches the end offsets of partitions that other brokers lead, to compute the lag of groups that this broker coordinates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use crate::broker::Broker;
 use crate::rpc::local_client;
 
-/// How old an answer may be before the leaders are asked again.
+/// Maximum age of the cached offsets before they are requested again.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// How long the page waits for them. What comes later is the same as the last time.
+/// Maximum time that a scrape waits for the leaders. If a leader responds later, its previous offsets are used.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// What the leaders answered.
+/// The end offsets that the leaders last reported.
 #[derive(Debug, Default)]
 pub(crate) struct Ends(Mutex<Answers>);
 
@@ -31,43 +31,43 @@ struct Answers {
 }
 
 impl Ends {
-    /// The ends of the partitions in `wanted`, each with its leader, as far as the leaders answer.
+    /// Returns the known end offsets. `leaders` maps each partition to its leader, which is queried if the cache is too old.
     pub(super) async fn of(
         &self,
         broker: &Broker,
-        wanted: BTreeMap<TopicPartition, NodeId>,
+        leaders: BTreeMap<TopicPartition, NodeId>,
     ) -> BTreeMap<TopicPartition, Offset> {
-        let mut answers = self.0.lock().await;
-        if !wanted.is_empty() && answers.asked_at.is_none_or(|at| at.elapsed() >= AGE_MAX) {
-            answers.ask(broker, wanted).await;
+        let mut state = self.0.lock().await;
+        if !leaders.is_empty() && state.asked_at.is_none_or(|at| at.elapsed() >= AGE_MAX) {
+            state.ask(broker, leaders).await;
         }
-        answers.ends.clone()
+        state.ends.clone()
     }
 }
 
 impl Answers {
-    async fn ask(&mut self, broker: &Broker, wanted: BTreeMap<TopicPartition, NodeId>) {
+    async fn ask(&mut self, broker: &Broker, leaders: BTreeMap<TopicPartition, NodeId>) {
         self.asked_at = Some(Instant::now());
-        self.ends.retain(|partition, _| wanted.contains_key(partition));
+        self.ends.retain(|partition, _| leaders.contains_key(partition));
         if self.admin.is_none() {
             self.admin = local_client::admin(&broker.config);
         }
         let Some(admin) = &self.admin else { return };
         let mut by_leader: BTreeMap<NodeId, BTreeMap<TopicPartition, OffsetSpec>> = BTreeMap::new();
-        for (partition, leader) in wanted {
+        for (partition, leader) in leaders {
             by_leader.entry(leader).or_default().insert(partition, OffsetSpec::Latest);
         }
-        let end = Instant::now() + PATIENCE;
-        let ask = |partitions| async move { admin.list_offsets(&partitions, false).await };
-        let mut asked: FuturesUnordered<_> = by_leader.into_values().map(ask).collect();
-        while let Ok(Some(answer)) = tokio::time::timeout_at(end, asked.next()).await {
-            match answer {
+        let deadline = Instant::now() + PATIENCE;
+        let list_offsets = |partitions| async move { admin.list_offsets(&partitions, false).await };
+        let mut pending: FuturesUnordered<_> = by_leader.into_values().map(list_offsets).collect();
+        while let Ok(Some(response)) = tokio::time::timeout_at(deadline, pending.next()).await {
+            match response {
                 Ok(found) => {
                     let found =
-                        found.into_iter().filter_map(|(partition, end)| Some((partition, end.ok()?.offset)));
+                        found.into_iter().filter_map(|(partition, deadline)| Some((partition, deadline.ok()?.offset)));
                     self.ends.extend(found);
                 }
-                Err(error) => tracing::debug!(%error, "the lag of some groups is that of the last time"),
+                Err(error) => tracing::debug!(%error, "cannot fetch end offsets; using cached offsets for group lag"),
             }
         }
     }

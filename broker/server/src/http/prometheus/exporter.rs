@@ -1,8 +1,8 @@
-//! `/metrics/kafka-exporter`: the names of kafka_exporter, which dashboards, alerts and autoscalers ask for.
+//! `/metrics/kafka-exporter`: metrics with the names of kafka_exporter, for existing dashboards, alerts and autoscalers.
 //!
-//! Each broker speaks of partitions that it leads and groups that it coordinates. What concerns the whole cluster comes from
-//! the first broker that serves, and what concerns a topic from the leader of its partition 0, so that sums over all
-//! brokers are right.
+//! Each broker reports the partitions that it leads and the groups that it coordinates. The unfenced broker with the lowest id
+//! reports cluster-wide metrics, and the leader of partition 0 reports topic-wide metrics. Sums over all brokers are therefore
+//! correct.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 use crate::replica::partition::Partition;
 
-/// A partition led here.
+/// A partition that this broker leads.
 struct Led {
     topic: String,
     index: String,
@@ -27,11 +27,11 @@ struct Led {
 type OfPartition = (Family, fn(&Led) -> i64);
 
 const PARTITIONS: [OfPartition; 7] = [
-    (family("kafka_topic_partition_current_offset", "The offset that the next record gets"), |led| led.end),
+    (family("kafka_topic_partition_current_offset", "The offset after the last committed record"), |led| led.end),
     (family("kafka_topic_partition_oldest_offset", "The first offset that can be read"), |led| led.start),
     (family("kafka_topic_partition_in_sync_replica", "Replicas in sync"), |led| count(led.image.isr.len())),
     (family("kafka_topic_partition_leader", "Id of the leader"), |led| i64::from(led.image.leader.0)),
-    (family("kafka_topic_partition_leader_is_preferred", "1 if the first replica leads"), |led| {
+    (family("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred replica"), |led| {
         i64::from(led.image.replicas.first() == Some(&led.image.leader))
     }),
     (family("kafka_topic_partition_replicas", "Replicas"), |led| count(led.image.replicas.len())),
@@ -39,14 +39,14 @@ const PARTITIONS: [OfPartition; 7] = [
         i64::from(led.image.isr.len() < led.image.replicas.len())
     }),
 ];
-const BROKERS: Family = family("kafka_brokers", "Brokers that serve");
+const BROKERS: Family = family("kafka_brokers", "Number of unfenced brokers");
 const BROKER: Family = family("kafka_broker_info", "Always 1; the labels are a broker's id and address");
 const TOPIC: Family = family("kafka_topic_partitions", "Partitions of a topic");
 const MEMBERS: Family = family("kafka_consumergroup_members", "Members of a group");
 const OFFSET: Family = family("kafka_consumergroup_current_offset", "The next offset that a group reads");
-const OFFSETS: Family = family("kafka_consumergroup_current_offset_sum", "The same, summed over a topic");
+const OFFSETS: Family = family("kafka_consumergroup_current_offset_sum", "Committed offsets of a group, summed over the partitions of a topic");
 const LAG: Family = family("kafka_consumergroup_lag", "Committed records that a group has not read");
-const LAGS: Family = family("kafka_consumergroup_lag_sum", "The same, summed over a topic");
+const LAGS: Family = family("kafka_consumergroup_lag_sum", "Lag of a group, summed over the partitions of a topic");
 
 pub(super) fn write(broker: Option<&Broker>, groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
     let Some(broker) = broker else { return Ok(()) };
@@ -57,8 +57,8 @@ pub(super) fn write(broker: Option<&Broker>, groups: &Groups, page: &mut Page<'_
     all.sort_unstable_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
     let led: Vec<Led> =
         all.iter().filter_map(|partition| led(&image, partition)).take(PARTITIONS_MAX).collect();
-    for (family, of) in PARTITIONS {
-        let series = led.iter().map(|led| ([("topic", &*led.topic), ("partition", &*led.index)], of(led)));
+    for (family, value_of) in PARTITIONS {
+        let series = led.iter().map(|led| ([("topic", &*led.topic), ("partition", &*led.index)], value_of(led)));
         page.gauges(family, series)?;
     }
     let first = led.iter().filter(|led| led.index == "0");
@@ -92,11 +92,11 @@ fn write_groups(groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
     page.gauges(OFFSET, groups.offsets.iter().map(|row| (labels(row, GROUP), row.offset.0)))?;
     page.gauges(LAG, groups.offsets.iter().filter_map(|row| Some((labels(row, GROUP), row.lag()?))))?;
     let topics = || groups.offsets.chunk_by(|a, b| a.group == b.group && a.topic == b.topic);
-    let sums = |of: fn(&super::groups::Committed) -> i64| {
+    let sums = |value_of: fn(&super::groups::Committed) -> i64| {
         topics().map(move |rows| {
             (
                 [(GROUP, &*rows[0].group), ("topic", &*rows[0].topic)],
-                rows.iter().map(of).fold(0, i64::saturating_add),
+                rows.iter().map(value_of).fold(0, i64::saturating_add),
             )
         })
     };

@@ -1,7 +1,7 @@
-//! Groups that this broker coordinates: their states, members and offsets, and how far they are behind.
+//! Metrics for the groups that this broker coordinates: states, members, offsets and lag.
 //!
-//! The lag of a group in a partition is the end of committed records less the offset that the group committed. Partitions
-//! led here say their end themselves; [`Ends`] asks other leaders.
+//! A group's lag in a partition is the high watermark minus the group's committed offset. The high watermark is read directly if
+//! this broker leads the partition. Otherwise [`EndOffsetCache`] requests it from the leader.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,15 +16,15 @@ use super::end_offsets::Ends;
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 
-/// How long the page waits for coordinators; those that answer later are missing from it.
+/// Maximum time that a scrape waits for the coordinators. Later results are missing from the page.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Groups and partitions that the page shows, in the order of the groups.
+/// Maximum number of groups, and of committed offsets, on the page. Rows are taken in order of group id.
 const ROWS_MAX: usize = 20_000;
-/// Every state of a group, so that none of them is missing when it is 0.
+/// All group states, so that a state without groups is reported as 0.
 const STATES: [&str; 6] =
     ["Empty", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Stable"];
 
-/// See the file.
+/// The group metrics of one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     states: BTreeMap<&'static str, i64>,
@@ -40,26 +40,27 @@ pub(super) struct Members {
     rebalances: u64,
 }
 
-/// How far a group has read one partition.
+/// A group's committed offset for one partition.
 #[derive(Debug)]
 pub(super) struct Committed {
     pub(super) group: ByteString,
     pub(super) topic: ByteString,
     pub(super) partition: String,
     pub(super) offset: Offset,
-    /// Where the partition ends, if that is known.
+    /// The partition's high watermark, if known.
     end: Option<Offset>,
 }
 
 impl Committed {
-    /// Never below 0: the end may be some seconds old. Clients read a negative offset as "not committed", so it has no lag.
+    /// Returns the lag, clamped to 0 because the end offset can be a few seconds old. A negative offset has no lag, because
+    /// clients treat it as "not committed".
     pub(super) fn lag(&self) -> Option<i64> {
         self.end.filter(|_| self.offset >= Offset::ZERO).map(|end| (end - self.offset).max(0))
     }
 }
 
 impl Groups {
-    /// Asks every coordinator that runs here.
+    /// Collects the data from all group coordinators on this broker.
     pub(super) async fn of(broker: &Broker, ends: &Ends) -> Self {
         let mut groups =
             Self { states: STATES.into_iter().map(|state| (state, 0)).collect(), ..Self::default() };
@@ -76,8 +77,8 @@ impl Groups {
 
     fn add(&mut self, progress: Progress) {
         let Progress { group, members, generation, offsets } = progress;
-        let room = |taken: usize| ROWS_MAX.saturating_sub(taken);
-        if room(self.members.len()) > 0 {
+        let remaining = |taken: usize| ROWS_MAX.saturating_sub(taken);
+        if remaining(self.members.len()) > 0 {
             let count = i64::try_from(members).unwrap_or(i64::MAX);
             let rebalances = u64::try_from(generation).unwrap_or_default();
             self.members.push(Members { group: group.clone(), count, rebalances });
@@ -89,12 +90,12 @@ impl Groups {
             offset,
             end: None,
         };
-        self.offsets.extend(offsets.into_iter().take(room(self.offsets.len())).map(committed));
+        self.offsets.extend(offsets.into_iter().take(remaining(self.offsets.len())).map(committed));
     }
 
     async fn find_ends(&mut self, broker: &Broker, ends: &Ends) {
         let image = broker.image();
-        let mut elsewhere = BTreeMap::new();
+        let mut remote_leaders = BTreeMap::new();
         for row in &mut self.offsets {
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };
             let Some(partition) = image.partition(&row.topic, index) else { continue };
@@ -102,10 +103,10 @@ impl Groups {
                 row.end =
                     broker.partitions.of(&row.topic, index).ok().map(|partition| partition.high_watermark());
             } else if partition.leader != NodeId::NONE {
-                elsewhere.insert((row.topic.to_string(), index), partition.leader);
+                remote_leaders.insert((row.topic.to_string(), index), partition.leader);
             }
         }
-        let ends = ends.of(broker, elsewhere).await;
+        let ends = ends.of(broker, remote_leaders).await;
         for row in self.offsets.iter_mut().filter(|row| row.end.is_none()) {
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };
             row.end = ends.get(&(row.topic.to_string(), index)).copied();
@@ -121,15 +122,16 @@ impl Groups {
     }
 }
 
-/// The group goes by the label `group` in our metrics and by another in those of other programs.
+/// Returns the labels of a row. `group` is the name of the group label, which differs between Milena's metrics and
+/// kafka_exporter's.
 pub(super) fn labels<'l>(row: &'l Committed, group: &'static str) -> [(&'static str, &'l str); 3] {
     [(group, &row.group), ("topic", &row.topic), ("partition", &row.partition)]
 }
 
-async fn ask<Q: Question<Coordinator> + Clone>(broker: &Broker, question: Q) -> Vec<Q::Answer> {
-    let asked = broker.coordinators.call_all(&question);
-    let answers = tokio::time::timeout(PATIENCE, asked).await.unwrap_or_default();
-    answers.into_iter().flatten().collect()
+async fn ask<Q: Question<Coordinator> + Clone>(broker: &Broker, query: Q) -> Vec<Q::Answer> {
+    let pending = broker.coordinators.call_all(&query);
+    let results = tokio::time::timeout(PATIENCE, pending).await.unwrap_or_default();
+    results.into_iter().flatten().collect()
 }
 
 const GROUPS: Family = family("milena_groups", "Groups that this broker coordinates");

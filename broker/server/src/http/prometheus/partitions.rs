@@ -1,4 +1,4 @@
-//! Topics and partitions: what goes in and out, and how long the logs are. Bounded to [`PARTITIONS_MAX`].
+//! Topic and partition metrics: traffic and log sizes. Limited to [`PARTITIONS_MAX`] partitions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,11 +10,10 @@ use crate::broker::Broker;
 use crate::metrics::{Family, Page, Traffic, family};
 use crate::replica::partition::{InSync, Partition};
 
-/// Partitions that the page shows, in the order of their topics; what lies beyond is missing from the series with a
-/// label `topic`, and in no other.
+/// Maximum number of partitions on the page, in order of topic name. The limit affects only series with a `topic` label.
 pub(super) const PARTITIONS_MAX: usize = 20_000;
 
-/// A family, and where a topic or a partition has its number.
+/// A metric family and the function that reads its value.
 type OfTopic = (Family, fn(&Traffic) -> &AtomicU64);
 type OfPartition = (Family, fn(&Partition) -> i64);
 
@@ -25,13 +24,13 @@ const TOPICS: [OfTopic; 7] = [
     (family("milena_topic_produce_requests", "Writes to a partition, as a part of a Produce"), |traffic| {
         &traffic.produces
     }),
-    (family("milena_topic_failed_produce_requests", "Writes that were refused"), |traffic| {
+    (family("milena_topic_failed_produce_requests", "Writes that were rejected"), |traffic| {
         &traffic.failed_produces
     }),
     (family("milena_topic_fetch_requests", "Reads of a partition, as a part of a Fetch"), |traffic| {
         &traffic.fetches
     }),
-    (family("milena_topic_failed_fetch_requests", "Reads that were refused"), |traffic| {
+    (family("milena_topic_failed_fetch_requests", "Reads that were rejected"), |traffic| {
         &traffic.failed_fetches
     }),
 ];
@@ -57,34 +56,34 @@ const PARTITIONS: [OfPartition; 5] = [
 const HOSTED: Family = family("milena_partitions", "Partitions with a replica on this broker");
 const LED: Family = family("milena_partitions_led", "Partitions that this broker leads");
 const PRODUCER_IDS: Family =
-    family("milena_producer_ids", "Idempotent producers that are remembered, over all partitions");
+    family("milena_producer_ids", "Idempotent producers with state, summed over all partitions");
 
 const UNCLEANABLE: Family =
-    family("milena_uncleanable_partitions", "Compacted logs that the cleaner leaves alone after an error");
+    family("milena_uncleanable_partitions", "Compacted logs that the cleaner skips after an error");
 
 const UNAVAILABLE_TOTAL: Family =
-    family("milena_unavailable_replicas", "Replicas on this broker that do not serve or cannot append");
+    family("milena_unavailable_replicas", "Replicas on this broker that cannot serve requests or cannot append");
 const UNAVAILABLE: Family = family(
     "milena_replica_unavailable",
-    "1 for each replica on this broker that does not serve or cannot append",
+    "1 for each replica on this broker that cannot serve requests or cannot append",
 );
 
 const UNDER_REPLICATED: Family =
-    family("milena_under_replicated_partitions", "Partitions led here of which a replica is not in sync");
+    family("milena_under_replicated_partitions", "Partitions led by this broker that have an out-of-sync replica");
 const UNDER_MIN_ISR: Family = family(
     "milena_under_min_isr_partitions",
-    "Partitions led here with fewer replicas in sync than min.insync.replicas",
+    "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas",
 );
 const AT_MIN_ISR: Family = family(
     "milena_at_min_isr_partitions",
-    "Partitions led here with as many replicas in sync as min.insync.replicas",
+    "Partitions led by this broker with exactly min.insync.replicas in-sync replicas",
 );
 
 const LATE_TRANSACTIONS: Family = family(
     "milena_late_transaction_partitions",
-    "Partitions led here with a transaction open for 5 minutes more than transaction.max.timeout.ms",
+    "Partitions led by this broker with a transaction open 5 minutes longer than transaction.max.timeout.ms",
 );
-/// What Kafka adds to the longest time-out before it calls a transaction late.
+/// As in Kafka, a transaction is late when it has exceeded the maximum transaction timeout by this much.
 const LATE_AFTER_MS: i64 = 5 * 60_000;
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
@@ -95,7 +94,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.gauge(PRODUCER_IDS, count(all.iter().map(|partition| partition.producer_count()).sum()))?;
     page.gauge(UNCLEANABLE, count(all.iter().filter(|partition| partition.is_uncleanable()).count()))?;
     let in_sync: Vec<_> = all.iter().map(|partition| partition.in_sync()).collect();
-    let counted = |of: fn(&InSync) -> bool| count(in_sync.iter().filter(|in_sync| of(in_sync)).count());
+    let counted = |value_of: fn(&InSync) -> bool| count(in_sync.iter().filter(|in_sync| value_of(in_sync)).count());
     page.gauge(UNDER_REPLICATED, counted(|in_sync| in_sync.is_under_replicated))?;
     page.gauge(UNDER_MIN_ISR, counted(|in_sync| in_sync.is_under_min))?;
     page.gauge(AT_MIN_ISR, counted(|in_sync| in_sync.is_at_min))?;
@@ -108,9 +107,9 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     all.truncate(PARTITIONS_MAX);
     write_topics(&all, page)?;
     let numbers: Vec<String> = all.iter().map(|partition| partition.index.to_string()).collect();
-    for (family, of) in PARTITIONS {
+    for (family, value_of) in PARTITIONS {
         let series = all.iter().zip(&numbers).map(|(partition, number)| {
-            ([("topic", &*partition.topic), ("partition", number.as_str())], of(partition))
+            ([("topic", &*partition.topic), ("partition", number.as_str())], value_of(partition))
         });
         page.gauges(family, series)?;
     }
@@ -130,9 +129,9 @@ fn write_unavailable(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Resul
 }
 
 fn write_topics(all: &[Arc<Partition>], page: &mut Page<'_>) -> fmt::Result {
-    for (family, of) in TOPICS {
+    for (family, value_of) in TOPICS {
         let series = all.chunk_by(|a, b| a.topic == b.topic).map(|partitions| {
-            ([("topic", &*partitions[0].topic)], of(&partitions[0].traffic).load(Ordering::Relaxed))
+            ([("topic", &*partitions[0].topic)], value_of(&partitions[0].traffic).load(Ordering::Relaxed))
         });
         page.counters(family, series)?;
     }

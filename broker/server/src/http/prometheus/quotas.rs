@@ -1,6 +1,6 @@
-//! What clients with a quota have used, and how long they were held back.
+//! Usage and throttle time of clients that have a quota.
 //!
-//! As in Apache Kafka, `user` or `client_id` is empty where a quota is shared by all of them.
+//! As in Apache Kafka, the `user` or `client_id` label is empty if all users or client ids share the quota.
 
 use std::fmt;
 
@@ -26,16 +26,16 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.counters(PAUSED, pauses(quotas, |account| account.paused_ms as f64 / 1000.0))
 }
 
-fn names(payer: &Payer) -> (&str, &str) {
-    (payer.user.as_deref().unwrap_or_default(), payer.client_id.as_deref().unwrap_or_default())
+fn names(quota_key: &Payer) -> (&str, &str) {
+    (quota_key.user.as_deref().unwrap_or_default(), quota_key.client_id.as_deref().unwrap_or_default())
 }
 
 fn used<T>(
     accounts: &[(Payer, Account)],
     value: fn(&Account) -> T,
 ) -> impl Iterator<Item = ([(&'static str, &str); 2], T)> {
-    accounts.iter().map(move |(payer, account)| {
-        let (user, client_id) = names(payer);
+    accounts.iter().map(move |(quota_key, account)| {
+        let (user, client_id) = names(quota_key);
         ([("user", user), ("client_id", client_id)], value(account))
     })
 }
@@ -45,8 +45,8 @@ fn pauses<'a, T>(
     value: fn(&Account) -> T,
 ) -> impl Iterator<Item = ([(&'static str, &'a str); 3], T)> {
     quotas.iter().flat_map(move |(quota, accounts)| {
-        accounts.iter().map(move |(payer, account)| {
-            let (user, client_id) = names(payer);
+        accounts.iter().map(move |(quota_key, account)| {
+            let (user, client_id) = names(quota_key);
             ([("quota", quota.key()), ("user", user), ("client_id", client_id)], value(account))
         })
     })
@@ -60,6 +60,6 @@ const TIME: Family = family(
     "milena_client_request_time_seconds",
     "Time spent on requests of clients with a request_percentage",
 );
-const PAUSES: Family = family("milena_client_throttles", "Times that a client was held back by a quota");
+const PAUSES: Family = family("milena_client_throttles", "Number of times that a client was throttled by a quota");
 const PAUSED: Family =
-    family("milena_client_throttle_time_seconds", "How long clients were held back by a quota");
+    family("milena_client_throttle_time_seconds", "Total time that a client was throttled by a quota");

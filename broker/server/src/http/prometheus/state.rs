@@ -1,4 +1,4 @@
-//! What the broker knows when the page is asked for: its state, the metadata, memory in flight.
+//! Metrics that are read at scrape time: the broker state, the metadata, and the memory of requests in flight.
 
 use std::fmt;
 use std::time::UNIX_EPOCH;
@@ -21,7 +21,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     write_metadata(&broker.map(Broker::image).unwrap_or_default(), page)
 }
 
-/// Kafka's `BrokerState`.
+/// Returns the numeric value of Kafka's `BrokerState`.
 fn kafka_state(state: State) -> i64 {
     match state {
         State::NotRunning => 0,
@@ -33,7 +33,7 @@ fn kafka_state(state: State) -> i64 {
     }
 }
 
-/// Without a snapshot all of it is 0.
+/// Writes the metadata snapshot metrics. They are 0 if there is no snapshot.
 fn write_snapshot(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
     let newest = broker.and_then(|broker| quorum::newest_snapshot(&broker.config));
     let (offset, file) = newest.map_or((0, None), |(offset, file)| (offset.0, Some(file)));
@@ -71,33 +71,33 @@ fn number(number: usize) -> i64 {
 }
 
 const AUDIT_LOST: Family =
-    family("milena_audit_lines_lost", "Lines of the audit log that its output did not take");
+    family("milena_audit_lines_lost", "Audit log lines that could not be written");
 const STATE: Family = family(
     "milena_broker_state",
-    "Kafka's numbers: 0 not a broker, 1 starting, 2 recovering, 3 running, 6 handing over, 7 stopping",
+    "Broker state as in Kafka: 0 not a broker, 1 starting, 2 recovering, 3 running, 6 controlled shutdown, 7 stopping",
 );
 const LEADER: Family = family("milena_quorum_leader", "Node that leads the metadata quorum, -1 if unknown");
 const EPOCH: Family = family("milena_quorum_epoch", "Epoch of the metadata quorum");
-const ACTIVE: Family = family("milena_active_controller", "1 where this process is the active controller");
+const ACTIVE: Family = family("milena_active_controller", "1 if this process is the active controller");
 const IN_FLIGHT: Family =
-    family("milena_requests_in_flight_bytes", "Memory that large requests hold until they are answered");
+    family("milena_requests_in_flight_bytes", "Memory held by large requests that have no response yet");
 const RESPONSES: Family =
     family("milena_responses_in_flight_bytes", "Memory that finished responses hold until they are sent");
 const OFFSET: Family =
-    family("milena_metadata_offset", "Offset of the last metadata record that took effect here");
+    family("milena_metadata_offset", "Offset of the last metadata record that this node has applied");
 const VERSION: Family = family("milena_metadata_version", "Finalized level of metadata.version");
 const SNAPSHOT_OFFSET: Family =
-    family("milena_metadata_snapshot_offset", "What lies below is in the newest metadata snapshot");
+    family("milena_metadata_snapshot_offset", "End offset (exclusive) of the newest metadata snapshot");
 const SNAPSHOT_SIZE: Family =
     family("milena_metadata_snapshot_size_bytes", "Size of the newest metadata snapshot");
 const SNAPSHOT_TIME: Family = family(
     "milena_metadata_snapshot_timestamp_seconds",
-    "When the newest metadata snapshot was written, since the epoch",
+    "Time when the newest metadata snapshot was written, in seconds since the Unix epoch",
 );
 const BROKERS: Family = family("milena_cluster_brokers", "Registered brokers");
 const FENCED_BROKERS: Family = family("milena_cluster_fenced_brokers", "Registered brokers that are fenced");
 const TOPICS: Family = family("milena_cluster_topics", "Topics of the cluster");
 const PARTITIONS: Family = family("milena_cluster_partitions", "Partitions of the cluster");
-const OFFLINE: Family = family("milena_cluster_offline_partitions", "Partitions that nobody leads");
+const OFFLINE: Family = family("milena_cluster_offline_partitions", "Partitions without a leader");
 const LAGGING: Family =
     family("milena_cluster_under_replicated_partitions", "Partitions with replicas that are not in sync");

@@ -1,4 +1,4 @@
-//! What a connection may do before its client has logged in, and once what the client has shown expires.
+//! Restricts a connection before the client has authenticated and after its credentials have expired.
 
 use std::time::Duration;
 
@@ -12,48 +12,48 @@ use milena_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, Sas
 use crate::request::Close;
 use crate::request::session::{Expects, Session};
 
-/// Time for a login, from the end of the TLS handshake on.
+/// Time limit for authentication, measured from the end of the TLS handshake.
 const LOGIN_MAX: Duration = Duration::from_secs(30);
 
-/// The requests of a login.
+/// The API keys that are allowed before authentication.
 const OF_LOGIN: [i16; 3] = [ApiVersionsRequest::KEY, SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY];
 
-/// Resolves with the reason when the client has taken too long to log in.
+/// Completes with a close reason if the client has not authenticated in time.
 pub(super) async fn late(session: &Session) -> String {
     tokio::time::sleep(LOGIN_MAX).await;
     if session.expects() == Expects::Requests {
         std::future::pending::<()>().await;
     }
-    format!("no login within {} s", LOGIN_MAX.as_secs())
+    format!("authentication not completed within {} s", LOGIN_MAX.as_secs())
 }
 
-/// The largest frame that is read now.
-pub(super) fn frame_bytes_max(session: &Session, properties: &Properties, usual: usize) -> usize {
+/// Returns the maximum frame size in the current authentication state.
+pub(super) fn frame_bytes_max(session: &Session, properties: &Properties, authenticated_max: usize) -> usize {
     if session.expects() == Expects::Requests {
-        return usual;
+        return authenticated_max;
     }
-    usize::try_from(properties.int(&security::SASL_SERVER_MAX_RECEIVE_SIZE)).unwrap_or_default().min(usual)
+    usize::try_from(properties.int(&security::SASL_SERVER_MAX_RECEIVE_SIZE)).unwrap_or_default().min(authenticated_max)
 }
 
-/// Reads a frame, if it may come now. One without a header is the body of a SaslAuthenticate.
+/// Parses a frame if the authentication state allows it. A raw SASL token is treated as the body of a SaslAuthenticate request.
 pub(super) fn admit(session: &Session, frame: Bytes) -> Result<RequestFrame, Close> {
-    let expects = session.expects();
-    if expects == Expects::Message {
+    let auth_state = session.expects();
+    if auth_state == Expects::Message {
         let key = SaslAuthenticateRequest::KEY;
         return Ok(RequestFrame { key, version: 0, correlation_id: 0, client_id: None, body: frame });
     }
     let request = frames::parse_request(frame);
-    let request = request.map_err(|error| match expects {
+    let request = request.map_err(|error| match auth_state {
         Expects::Requests => Close::because(error.to_string()),
         _ => Close::because(format!("the client does not use SASL: {error}")),
     })?;
-    if expects == Expects::Login && !OF_LOGIN.contains(&request.key) {
+    if auth_state == Expects::Login && !OF_LOGIN.contains(&request.key) {
         let key = request.key;
-        let unaware = || format!("the client does not use SASL: it sent a request of key {key} first");
-        return Err(Close::because(session.complaint().unwrap_or_else(unaware)));
+        let no_sasl = || format!("the client does not use SASL: its first request has API key {key}");
+        return Err(Close::because(session.complaint().unwrap_or_else(no_sasl)));
     }
-    if session.is_over() && request.key != SaslHandshakeRequest::KEY && expects == Expects::Requests {
-        return Err(Close::because("the login or the certificate of the client has expired".to_owned()));
+    if session.is_over() && request.key != SaslHandshakeRequest::KEY && auth_state == Expects::Requests {
+        return Err(Close::because("the SASL session or the certificate of the client has expired".to_owned()));
     }
     Ok(request)
 }

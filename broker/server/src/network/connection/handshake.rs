@@ -1,8 +1,8 @@
-//! What comes before the first frame of a connection: on listeners with TLS, the handshake.
+//! Connection setup before the first frame: the TLS handshake on listeners with TLS.
 //!
-//! Nothing is sent to a client that speaks plain text. It would read an alert of TLS as the length of a huge answer, for which
-//! Java clients reserve memory and fail. A client whose certificate is refused learns it from an alert; by then it may have
-//! sent its first request, and a close with unread bytes would take the alert away from it.
+//! Nothing is sent to a plaintext client. It would read a TLS alert as the length of a huge response, and Java clients fail when
+//! they allocate memory for it. A client whose certificate is rejected gets a TLS alert. It may already have sent its first
+//! request, so the broker drains the socket: closing it with unread bytes would discard the alert.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::request::session::Session;
 use crate::runtime::net::{self, Stream, TcpStream};
 use crate::security::Security;
 
-/// Time for the handshake.
+/// Time limit for the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
-/// Time for a client to read why its handshake failed.
+/// Time limit for a client to read the alert after a failed handshake.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
-/// The first byte of a client that speaks TLS.
+/// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
 
-/// The stream to serve, and what its client has shown.
+/// Performs the TLS handshake if the listener needs one. Returns the stream and the client's session.
 pub(super) async fn open(
     broker: &Broker,
     listener: &Listener,
@@ -39,10 +39,10 @@ pub(super) async fn open(
         match net::first_byte(&stream).await.map_err(ordinary)? {
             Some(HANDSHAKE) => {}
             Some(_) if security.takes_plain_text(&listener.name) => return Ok(Stream::Plain(stream)),
-            // A probe that connects and leaves.
+            // The peer closed the connection without sending data, as a health probe does.
             None => return Err(None),
             Some(_) => {
-                return Err(Some("the client speaks plain text, and this listener speaks TLS".to_owned()));
+                return Err(Some("the client uses plaintext, but this listener requires TLS".to_owned()));
             }
         }
         match Stream::accept(acceptor, stream).await {
@@ -58,18 +58,18 @@ pub(super) async fn open(
         Ok(opened) => opened,
         Err(late) => Err(late),
     };
-    let refused = |end: End| {
+    let count_failure = |end: End| {
         if end.is_some() {
             broker.metrics.connections.of(&listener.name).unauthenticated();
         }
         end
     };
-    let stream = opened.map_err(refused)?;
+    let stream = opened.map_err(count_failure)?;
     let session = session(security, &listener.name, stream.certificate());
-    session.map(|session| (stream, session)).map_err(|reason| refused(Some(reason)))
+    session.map(|session| (stream, session)).map_err(|reason| count_failure(Some(reason)))
 }
 
-/// What the client has shown so far.
+/// Creates the initial session from the listener's settings and the client certificate.
 fn session(
     security: &Security,
     listener: &str,
@@ -82,7 +82,7 @@ fn session(
     Ok(user.map_or_else(Session::anonymous, |(principal, end)| Session::of(principal, end)))
 }
 
-/// Ends the stream, and leaves the client time to read what was sent.
+/// Shuts down the write side and drains the read side, so that the client has time to read the alert.
 async fn say_farewell(mut stream: TcpStream) {
     let rest = async {
         stream.shutdown().await.ok();

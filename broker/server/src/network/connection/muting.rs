@@ -1,7 +1,7 @@
-//! A connection whose client is over its quota: responses leave, and nothing is read (KIP-219).
+//! Mutes a connection whose client exceeds its quota: responses are still sent, but nothing is read (KIP-219).
 //!
-//! It is not idle. It goes on at once when quotas change, and when the client has left: what such a client sent before is served,
-//! and can be no more than the socket holds.
+//! A muted connection does not count as idle. It is unmuted immediately when quotas change or the client disconnects. The
+//! requests that a disconnected client has already sent are served; the socket buffer limits their size.
 
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Connection, Step, front};
 
 impl Connection<'_> {
-    /// Waits for the first of: a response at the front of the queue, the stop, the end of the pause.
+    /// Waits for the next event: the front response is ready, `stop` is cancelled, or the throttle time ends.
     pub(super) async fn step_muted(&mut self, until: Instant, stop: &CancellationToken) -> Step {
         let mut quotas = self.broker.quotas.subscribe();
         let Self { stream, in_flight, broker, origin, .. } = self;

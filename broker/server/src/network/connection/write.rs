@@ -1,11 +1,11 @@
-//! Writes one response: byte segments with `writev`, file segments with `sendfile`, without a copy in between. Small
-//! file segments are copied: one call, and one packet that wakes the peer once, cost less than two of each. For TLS all are,
-//! [`ENCRYPTED_BYTES_MAX`] at a time.
+//! Writes one response without intermediate copies: byte segments with `writev`, file segments with `sendfile`. Small file
+//! segments are copied, because one system call and one packet are cheaper than two of each. With TLS, all file segments are
+//! copied, [`ENCRYPTED_BYTES_MAX`] at a time.
 //!
-//! `sendfile` moves pages of the page cache into the socket; a page that is not resident is read by the kernel while
-//! this worker waits, which read-ahead keeps short for the sequential reads that consumers make.
+//! `sendfile` moves pages from the page cache to the socket. If a page is not resident, this worker blocks while the kernel reads
+//! it. Read-ahead keeps that wait short for the sequential reads of consumers.
 //!
-//! A peer that does not read is waited for as [`Pace`] says.
+//! [`WriteTimeouts`] limits the wait for a peer that does not read.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,49 +22,49 @@ use super::io_budget::{PRESSED, Patience, Terms};
 use crate::request::memory::ResponseMemory;
 use crate::runtime::net::{Stream, TcpStream, poll_send_file};
 
-/// Byte segments that one `writev` takes.
+/// Maximum number of byte segments in one `writev` call.
 const SLICES_PER_WRITE_MAX: usize = 64;
 
-/// File segments up to this size are copied, in bytes, and no more than [`COPIED_BYTES_MAX`] at a time.
+/// File segments up to this size in bytes are copied, at most [`COPIED_BYTES_MAX`] per write.
 const COPIED_SLICE_BYTES_MAX: u64 = 16 * 1024;
 const COPIED_BYTES_MAX: u64 = 64 * 1024;
 
-/// What is read of a file at a time to be encrypted, in bytes.
+/// Maximum number of bytes that are read from a file at a time for encryption.
 const ENCRYPTED_BYTES_MAX: u64 = 64 * 1024;
 
-/// What a connection may hold in responses without being pressed to read them, in bytes.
+/// A connection whose responses hold at most this many bytes is exempt from the stricter limits under memory pressure.
 const UNPRESSED_BYTES_MAX: usize = 16 * 1024;
 
-/// How long a peer may take to read.
+/// Limits how long a peer may take to read a response.
 pub(super) struct Pace<'a> {
     patience: Patience,
     terms: Terms,
-    /// Where others may wait for what this connection holds.
+    /// The memory pool to check for pressure. `None` if this connection holds too little memory to matter.
     memory: Option<&'a ResponseMemory>,
 }
 
 impl<'a> Pace<'a> {
-    /// For a connection whose responses hold `held_bytes`. `terms` are those while nobody waits for memory.
-    pub(super) fn new(terms: Terms, memory: &'a ResponseMemory, held_bytes: usize) -> Self {
+    /// Creates the timeouts for a connection whose responses hold `held_bytes`. `limits` apply while there is no memory pressure.
+    pub(super) fn new(limits: Terms, memory: &'a ResponseMemory, held_bytes: usize) -> Self {
         let memory = (held_bytes > UNPRESSED_BYTES_MAX).then_some(memory);
-        Self { patience: Patience::new(terms), terms, memory }
+        Self { patience: Patience::new(limits), terms: limits, memory }
     }
 
-    /// Waits for one step of writing, which yields the bytes that were taken.
+    /// Performs one write within the time budget. Returns the number of bytes written.
     async fn step(
         &mut self,
         mut write: impl FnMut(&mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> io::Result<usize> {
         loop {
-            let is_pressed = self.memory.is_some_and(ResponseMemory::is_full);
-            let terms = if is_pressed { PRESSED } else { self.terms };
-            let Some(wait) = self.patience.wait(terms) else {
+            let is_under_pressure = self.memory.is_some_and(ResponseMemory::is_full);
+            let limits = if is_under_pressure { PRESSED } else { self.terms };
+            let Some(wait) = self.patience.wait(limits) else {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, "peer does not read its responses"));
             };
             let started = Instant::now();
             let written = timeout(wait, poll_fn(&mut write)).await;
             let bytes = written.as_ref().map_or(0, |written| *written.as_ref().unwrap_or(&0));
-            self.patience.moved(started.elapsed(), bytes, terms);
+            self.patience.moved(started.elapsed(), bytes, limits);
             if let Ok(written) = written {
                 return written;
             }
@@ -72,11 +72,11 @@ impl<'a> Pace<'a> {
     }
 }
 
-/// Writes all of `response` and yields the bytes written.
+/// Writes all of `response` and returns the number of bytes written.
 pub(super) async fn response(
     stream: &mut Stream,
     response: Encoder,
-    mut pace: Pace<'_>,
+    mut timeouts: Pace<'_>,
 ) -> io::Result<usize> {
     let (mut written, mut copied) = (0, 0);
     let mut run = VecDeque::new();
@@ -88,7 +88,7 @@ pub(super) async fn response(
             }
             Segment::File(slice) if slice.len <= COPIED_SLICE_BYTES_MAX => {
                 if copied + slice.len > COPIED_BYTES_MAX {
-                    write_run(stream, &mut run, &mut pace).await?;
+                    write_run(stream, &mut run, &mut timeouts).await?;
                     copied = 0;
                 }
                 written += usize::try_from(slice.len).unwrap_or(usize::MAX);
@@ -96,29 +96,29 @@ pub(super) async fn response(
                 run.push_back(slice.read()?);
             }
             Segment::File(slice) => {
-                write_run(stream, &mut run, &mut pace).await?;
+                write_run(stream, &mut run, &mut timeouts).await?;
                 written += usize::try_from(slice.len).unwrap_or(usize::MAX);
                 match stream {
-                    Stream::Plain(stream) => send_file(stream, slice, &mut pace).await?,
-                    Stream::Tls(_) => encrypt_file(stream, &slice, &mut pace).await?,
+                    Stream::Plain(stream) => send_file(stream, slice, &mut timeouts).await?,
+                    Stream::Tls(_) => encrypt_file(stream, &slice, &mut timeouts).await?,
                 }
             }
         }
     }
-    write_run(stream, &mut run, &mut pace).await?;
+    write_run(stream, &mut run, &mut timeouts).await?;
     if let Stream::Tls(stream) = stream {
         let flushed = |context: &mut Context<'_>| Pin::new(&mut *stream).poll_flush(context).map_ok(|()| 0);
-        pace.step(flushed).await?;
+        timeouts.step(flushed).await?;
     }
     Ok(written)
 }
 
-async fn write_run(stream: &mut Stream, run: &mut VecDeque<Bytes>, pace: &mut Pace<'_>) -> io::Result<()> {
+async fn write_run(stream: &mut Stream, run: &mut VecDeque<Bytes>, timeouts: &mut Pace<'_>) -> io::Result<()> {
     while !run.is_empty() {
         let slices: Vec<IoSlice<'_>> =
             run.iter().take(SLICES_PER_WRITE_MAX).map(|bytes| IoSlice::new(bytes)).collect();
         let mut taken =
-            pace.step(|context| Pin::new(&mut *stream).poll_write_vectored(context, &slices)).await?;
+            timeouts.step(|context| Pin::new(&mut *stream).poll_write_vectored(context, &slices)).await?;
         while let Some(first) = run.front_mut() {
             if first.len() > taken {
                 first.advance(taken);
@@ -134,25 +134,25 @@ async fn write_run(stream: &mut Stream, run: &mut VecDeque<Bytes>, pace: &mut Pa
     Ok(())
 }
 
-async fn encrypt_file(stream: &mut Stream, slice: &FileSlice, pace: &mut Pace<'_>) -> io::Result<()> {
+async fn encrypt_file(stream: &mut Stream, slice: &FileSlice, timeouts: &mut Pace<'_>) -> io::Result<()> {
     let mut position = slice.position;
     let end = slice.position + slice.len;
     while position < end {
         let len = (end - position).min(ENCRYPTED_BYTES_MAX);
         let piece = FileSlice { file: slice.file.clone(), position, len };
-        write_run(stream, &mut VecDeque::from([piece.read()?]), pace).await?;
+        write_run(stream, &mut VecDeque::from([piece.read()?]), timeouts).await?;
         position += len;
     }
     Ok(())
 }
 
-async fn send_file(stream: &TcpStream, slice: FileSlice, pace: &mut Pace<'_>) -> io::Result<()> {
+async fn send_file(stream: &TcpStream, slice: FileSlice, timeouts: &mut Pace<'_>) -> io::Result<()> {
     let mut position = slice.position;
     let end = slice.position + slice.len;
     while position < end {
         let count = usize::try_from(end - position).unwrap_or(usize::MAX);
-        let sent = pace.step(|context| poll_send_file(stream, context, &slice, &mut position, count));
-        // The size went out in the frame's prefix already, so the peer must not wait for the rest.
+        let sent = timeouts.step(|context| poll_send_file(stream, context, &slice, &mut position, count));
+        // The frame size was already sent, so fail instead of letting the peer wait for the rest.
         if sent.await? == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
@@ -172,11 +172,11 @@ mod tests {
 
     const RELAXED: Terms = Terms { pause_max: Duration::from_secs(600), bytes_per_second_min: 1 };
 
-    /// How a step ends that is never possible, and after how long.
+    /// Runs a write that never makes progress. Returns the elapsed time if it fails within the test's time limit.
     async fn stalled(memory: &Arc<ResponseMemory>, held_bytes: usize) -> Option<Duration> {
-        let mut pace = Pace::new(RELAXED, memory, held_bytes);
+        let mut timeouts = Pace::new(RELAXED, memory, held_bytes);
         let started = Instant::now();
-        let end = timeout(PRESSED.pause_max + Duration::from_millis(500), pace.step(|_| Poll::Pending)).await;
+        let end = timeout(PRESSED.pause_max + Duration::from_millis(500), timeouts.step(|_| Poll::Pending)).await;
         end.is_ok_and(|written| written.is_err()).then(|| started.elapsed())
     }
 
@@ -184,13 +184,13 @@ mod tests {
     async fn slow_reader_is_ended_sooner_when_others_wait_for_its_memory() {
         let (full, free) = (ResponseMemory::new(100_000), ResponseMemory::new(100_001));
         let _held = [&full, &free].map(|memory| memory.charge(100_000));
-        let (large, small, unwanted) = tokio::join!(
+        let (large, small, no_pressure) = tokio::join!(
             stalled(&full, 100_000),
             stalled(&full, UNPRESSED_BYTES_MAX),
             stalled(&free, 100_000)
         );
         assert!(large.is_some_and(|elapsed| elapsed >= PRESSED.pause_max));
-        assert_eq!(small, None, "what is small is not worth it");
-        assert_eq!(unwanted, None, "nobody waits");
+        assert_eq!(small, None, "small responses are exempt");
+        assert_eq!(no_pressure, None, "there is no memory pressure");
     }
 }

@@ -1,5 +1,5 @@
-//! What a leader appends of its voters: another set of them, or the first one, when `kraft.version` is raised and the log
-//! names from then on who votes (KIP-853).
+//! Appends voter sets on the leader: a changed set, or the first set when `kraft.version` is raised. From that upgrade on, the
+//! log stores the voter set (KIP-853).
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,8 @@ use milena_protocol::messages::metadata_records::{MetadataRecord, NoOpRecord};
 use super::Node;
 
 impl Node {
-    /// Lets the log name the voters from here on. The record that decided so does nothing in the log but take an offset,
-    /// which its caller waits for.
+    /// Raises `kraft.version` by appending the voter set to the log. The feature level record is replaced by a no-op record,
+    /// which provides the offset that the caller waits for.
     pub(super) fn raise_kraft_version(
         &mut self,
         raised: i16,
@@ -21,7 +21,7 @@ impl Node {
     ) -> anyhow::Result<()> {
         if let Some((_, introduced)) = self.raft.next_kraft_version() {
             let voters = VoterSet { kraft_version: raised, ..introduced.clone() };
-            tracing::info!(level = raised, "the metadata log names the voters from now on");
+            tracing::info!(level = raised, "raised kraft.version; the metadata log now stores the voter set");
             let mut inputs = VecDeque::new();
             self.append_voters(voters, now, &mut inputs)?;
             self.step_through(now, inputs)?;
@@ -41,9 +41,9 @@ impl Node {
         let ids = |set: &VoterSet| set.keys().map(|key| key.id.0).collect::<Vec<_>>();
         let (before, after) = (ids(self.raft.voters()), ids(&voters));
         if before == after {
-            tracing::info!(voters = ?after, "a voter of the metadata quorum is reached otherwise");
+            tracing::info!(voters = ?after, "updating the endpoints of a metadata quorum voter");
         } else {
-            tracing::info!(?before, ?after, "voters of the metadata quorum change");
+            tracing::info!(?before, ?after, "changing the voters of the metadata quorum");
         }
         let offset =
             self.log.append_voters(&voters, self.raft.voters().kraft_version, self.raft.epoch(), now)?;
@@ -58,7 +58,7 @@ impl Node {
     }
 }
 
-/// The level of `kraft.version` that is decided by these records, if it is.
+/// Returns the `kraft.version` level that these records set, if any.
 pub(super) fn level(records: &[MetadataRecord]) -> Option<i16> {
     records.iter().find_map(|record| match record {
         MetadataRecord::FeatureLevelRecord(record) if *record.name == *KRAFT_VERSION => {

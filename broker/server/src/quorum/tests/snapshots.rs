@@ -1,4 +1,5 @@
-//! Snapshots: when they come, what they cut, and that no crash in the middle of either costs what was answered.
+//! Tests of snapshots: when they are written, how they shorten the log, and that a crash during either step loses no acknowledged
+//! change.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -8,14 +9,14 @@ use milena_storage::disk::Open;
 use super::*;
 
 const LOG: &str = "/memory/data/__cluster_metadata-0";
-/// A snapshot after every flush, and nothing kept that need not be.
+/// Settings for a snapshot after every flush, with minimal retention.
 const OFTEN: &[&str] = &[
     "metadata.log.max.record.bytes.between.snapshots=1",
     "metadata.max.retention.bytes=1",
     "metadata.log.max.snapshot.interval.ms=0",
 ];
 
-/// Names in the folder of the metadata log that end so, sorted.
+/// Returns the sorted names of the files in the metadata log directory that end with `suffix`.
 fn files(disk: &MemDisk, suffix: &str) -> Vec<String> {
     let entries = disk.list(Path::new(LOG)).unwrap().into_iter().map(|entry| entry.name);
     let mut names: Vec<String> = entries.filter(|name| name.ends_with(suffix)).collect();
@@ -27,15 +28,15 @@ fn path(name: &str) -> PathBuf {
     Path::new(LOG).join(name)
 }
 
-async fn eventually(what: &str, mut check: impl FnMut() -> bool) {
+async fn eventually(description: &str, mut check: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !check() {
-        assert!(Instant::now() < deadline, "not within 30 s: {what}");
+        assert!(Instant::now() < deadline, "not within 30 s: {description}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Waits for a snapshot of everything, unless the disk stops at so many changes.
+/// Waits for a snapshot of the whole log, or until the disk has made `changes_max` changes and fails.
 async fn snapshot_or_stop(quorum: &QuorumHandle, disk: &MemDisk, changes_max: u64) {
     let latest = format!("{:020}-", quorum.committed().next_offset().0);
     eventually("a snapshot", || {
@@ -67,7 +68,7 @@ async fn a_snapshot_takes_the_place_of_the_log_before_it() {
         let config = config(&[OFTEN, voters].concat());
         let disk = Arc::new(MemDisk::new());
         let quorum = start(&config, &disk).await;
-        // Like Apache Kafka's, the log is cut before the second of two snapshots.
+        // As in Apache Kafka, the log start advances to the second of two snapshots.
         for name in ["a", "b", "c"] {
             assert!(create(&quorum, name).await);
             snapshot_of_all(&quorum, &disk).await;
@@ -75,7 +76,7 @@ async fn a_snapshot_takes_the_place_of_the_log_before_it() {
         set_retention(&quorum, "b").await;
         let end = quorum.image().next_offset();
         let latest = format!("{:020}-", end.0);
-        eventually("the last snapshot alone, and the log cut before it", || {
+        eventually("only the last snapshot and the log after it remain", || {
             let (snapshots, segments) = (files(&disk, ".checkpoint"), files(&disk, ".log"));
             snapshots.len() == 1
                 && snapshots[0].starts_with(&latest)
@@ -123,7 +124,7 @@ async fn a_snapshot_is_due_after_its_interval_when_something_changed() {
     quorum.stop().await;
 }
 
-/// Runs a cluster until the disk stops; yields the topics that were acknowledged.
+/// Runs a cluster until the disk fails. Returns the topics whose creation was acknowledged.
 async fn run_until_the_disk_stops(
     config: &Arc<Config>,
     disk: &Arc<MemDisk>,
@@ -161,13 +162,13 @@ async fn a_crash_at_any_write_of_snapshots_and_cuts_keeps_what_was_acknowledged(
     let config = config(OFTEN);
     let formatted = MemDisk::new();
     start(&config, &Arc::new(formatted.clone())).await.stop().await;
-    let mut is_whole = false;
+    let mut is_complete = false;
     let mut step = 0;
-    while !is_whole {
+    while !is_complete {
         let disk = Arc::new(formatted.crash(Survival::All));
         disk.fail_after(step);
         let acknowledged = run_until_the_disk_stops(&config, &disk, step).await;
-        is_whole = disk.changes() < step;
+        is_complete = disk.changes() < step;
         for survival in [Survival::All, Survival::None, Survival::Some(step)] {
             let restarted = Arc::new(disk.crash(survival));
             let quorum = super::super::start(config.clone(), restarted.clone())
@@ -176,11 +177,11 @@ async fn a_crash_at_any_write_of_snapshots_and_cuts_keeps_what_was_acknowledged(
             let found = names(&quorum.committed());
             let lost: Vec<_> =
                 acknowledged.iter().filter(|name| !found.contains(&name.to_string())).collect();
-            assert!(lost.is_empty(), "after {step} writes and {survival:?} {lost:?} are lost of {found:?}");
+            assert!(lost.is_empty(), "after {step} writes and {survival:?} {lost:?} are missing from {found:?}");
             quorum.stop().await;
         }
         step += 1;
-        assert!(step < 1_000, "the disk never lasts");
+        assert!(step < 1_000, "the run never completes before the disk fails");
     }
     assert!(step > 50, "only {step} writes");
 }
@@ -198,7 +199,7 @@ async fn damage_is_told_from_a_torn_end() {
         disk.open(&segment, Open::Existing).unwrap().write_all_at(&[bytes], position).unwrap();
         Arc::new(disk)
     };
-    let error = super::super::start(config.clone(), change(300, &[0xff; 4])).await.err().expect("refused");
+    let error = super::super::start(config.clone(), change(300, &[0xff; 4])).await.err().expect("startup fails");
     let text = format!("{error:#}");
     assert!(text.contains("00000000000000000000.log is corrupt at byte "), "{text}");
     assert!(text.contains("a whole batch follows at byte "), "{text}");
@@ -225,17 +226,17 @@ async fn a_damaged_or_missing_snapshot_stops_the_start() {
 
     let damaged = disk.crash(Survival::All);
     damaged.open(&path(&name), Open::Existing).unwrap().write_all_at(&[&[0xff]], 300).unwrap();
-    let error = super::super::start(config.clone(), Arc::new(damaged)).await.err().expect("refused");
+    let error = super::super::start(config.clone(), Arc::new(damaged)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains(&format!("{name} is damaged at byte ")), "{error:#}");
 
     let cut = disk.crash(Survival::All);
     let file = cut.open(&path(&name), Open::Existing).unwrap();
     file.set_len(file.len().unwrap() - 75).unwrap();
-    let error = super::super::start(config.clone(), Arc::new(cut)).await.err().expect("refused");
+    let error = super::super::start(config.clone(), Arc::new(cut)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains("damaged"), "{error:#}");
 
     let lost = disk.crash(Survival::All);
     lost.remove_file(&path(&name)).unwrap();
-    let error = super::super::start(config.clone(), Arc::new(lost)).await.err().expect("refused");
+    let error = super::super::start(config.clone(), Arc::new(lost)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains("no snapshot covers what lies before"), "{error:#}");
 }

@@ -47,12 +47,12 @@ pub(crate) fn from_vote_request(request: vote::VoteRequest) -> Option<VoteReques
     })
 }
 
-pub(crate) fn vote_response(answer: &Answer, granted: bool, listener: &str) -> vote::VoteResponse {
+pub(crate) fn vote_response(response: &Answer, granted: bool, listener: &str) -> vote::VoteResponse {
     let partition = vote::ResponsePartitionData {
         partition_index: 0,
-        error_code: answer.error.code(),
-        leader_id: leader_id(answer),
-        leader_epoch: answer.epoch.0,
+        error_code: response.error.code(),
+        leader_id: leader_id(response),
+        leader_epoch: response.epoch.0,
         vote_granted: granted,
     };
     let endpoint =
@@ -63,7 +63,7 @@ pub(crate) fn vote_response(answer: &Answer, granted: bool, listener: &str) -> v
             topic_name: METADATA_TOPIC.into(),
             partitions: vec![partition],
         }],
-        node_endpoints: address(answer, listener).map(endpoint).into_iter().collect(),
+        node_endpoints: address(response, listener).map(endpoint).into_iter().collect(),
     }
 }
 
@@ -76,9 +76,9 @@ pub(in crate::quorum) fn from_vote_response(
         return PeerAnswer::Vote(failed(response.error_code, listener), false);
     };
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == partition.leader_id);
-    let leads = (partition.leader_id, partition.leader_epoch);
-    let answer = answer(partition.error_code, leads, endpoint.map(|at| (at.host, at.port)), listener);
-    PeerAnswer::Vote(answer, partition.vote_granted)
+    let leader_and_epoch = (partition.leader_id, partition.leader_epoch);
+    let response = answer(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
+    PeerAnswer::Vote(response, partition.vote_granted)
 }
 
 pub(in crate::quorum) fn begin_request(
@@ -105,7 +105,7 @@ pub(in crate::quorum) fn begin_request(
     }
 }
 
-/// Leader, epoch, whom it takes the receiver for, where it is reached.
+/// A BeginQuorumEpoch request: the leader, its epoch, the key that it expects the receiver to have, and its endpoints.
 pub(crate) type Begun = (NodeId, LeaderEpoch, Option<ReplicaKey>, Vec<Endpoint>);
 
 pub(crate) fn from_begin_request(request: begin::BeginQuorumEpochRequest) -> Option<Begun> {
@@ -143,7 +143,7 @@ pub(in crate::quorum) fn end_request(
     }
 }
 
-/// Leader, epoch, who should follow it, where it is reached.
+/// An EndQuorumEpoch request: the leader, its epoch, its preferred successors, and its endpoints.
 pub(crate) type Ended = (NodeId, LeaderEpoch, Vec<ReplicaKey>, Vec<Endpoint>);
 
 pub(crate) fn from_end_request(request: end::EndQuorumEpochRequest) -> Option<Ended> {

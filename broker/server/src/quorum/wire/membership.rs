@@ -54,15 +54,15 @@ pub(in crate::quorum) fn update_request(
     }
 }
 
-pub(crate) fn update_response(answer: &Answer, listener: &str) -> update::UpdateRaftVoterResponse {
+pub(crate) fn update_response(response: &Answer, listener: &str) -> update::UpdateRaftVoterResponse {
     let (host, port) =
-        address(answer, listener).map(|(_, at)| (at.host, i32::from(at.port))).unwrap_or_default();
+        address(response, listener).map(|(_, at)| (at.host, i32::from(at.port))).unwrap_or_default();
     update::UpdateRaftVoterResponse {
         throttle_time_ms: 0,
-        error_code: answer.error.code(),
+        error_code: response.error.code(),
         current_leader: update::CurrentLeader {
-            leader_id: leader_id(answer),
-            leader_epoch: answer.epoch.0,
+            leader_id: leader_id(response),
+            leader_epoch: response.epoch.0,
             host,
             port,
         },
@@ -75,6 +75,6 @@ pub(in crate::quorum) fn from_update_response(
 ) -> PeerAnswer {
     let leader = response.current_leader;
     let endpoint = u16::try_from(leader.port).ok().map(|port| (leader.host, port));
-    let leads = (leader.leader_id, leader.leader_epoch);
-    PeerAnswer::Plain(answer(response.error_code, leads, endpoint, listener))
+    let leader_and_epoch = (leader.leader_id, leader.leader_epoch);
+    PeerAnswer::Plain(answer(response.error_code, leader_and_epoch, endpoint, listener))
 }

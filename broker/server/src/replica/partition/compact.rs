@@ -1,4 +1,4 @@
-//! Compaction of one partition: what there is to clean, and the steps that do it. Reads and appends go on meanwhile.
+//! Compaction of one partition: planning and running a cleaning. Reads and appends continue during a cleaning.
 
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -9,13 +9,13 @@ use milena_storage::{CleanRules, LastBatch, Log, Pace, StorageError};
 
 use super::{Failure, Partition, now};
 
-/// How far compaction got.
+/// The compaction state of a partition.
 #[derive(Debug)]
 pub(super) struct Compaction {
-    /// Where the last cleaning ended, -1 before the first.
+    /// End offset of the last cleaning, or -1 before the first cleaning.
     cleaned_to: AtomicI64,
     is_busy: AtomicBool,
-    /// A cleaning failed; another one would fail again.
+    /// True after a cleaning failed with an error that would recur.
     is_uncleanable: AtomicBool,
 }
 
@@ -27,20 +27,20 @@ impl Default for Compaction {
 }
 
 impl Compaction {
-    /// The log was cut off at `offset`.
+    /// Updates the cleaned offset after the log was truncated to `offset`.
     pub(super) fn cut_at(&self, offset: Offset) {
         self.cleaned_to.fetch_min(offset.0, Ordering::AcqRel);
     }
 }
 
-/// What a cleaning may use.
+/// Limits for the offset map of a cleaning.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct TableLimits {
     pub(crate) bytes_max: u64,
     pub(crate) load_factor: f64,
 }
 
-/// What a cleaning did.
+/// Statistics of a completed cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Compacted {
     pub(crate) end: Offset,
@@ -49,7 +49,7 @@ pub(crate) struct Compacted {
     pub(crate) bytes_after: u64,
 }
 
-/// The right to clean a partition, which one thread has at a time.
+/// Gives one thread at a time the exclusive right to clean a partition.
 pub(crate) struct Claim<'a>(&'a AtomicBool);
 
 impl Drop for Claim<'_> {
@@ -59,46 +59,46 @@ impl Drop for Claim<'_> {
 }
 
 impl Partition {
-    /// Where the last cleaning ended, -1 before the first.
+    /// Returns the end offset of the last cleaning, or -1 before the first cleaning.
     pub(crate) fn cleaned_to(&self) -> Offset {
         Offset(self.compaction.cleaned_to.load(Ordering::Acquire))
     }
 
-    /// Takes over where the last run's cleaning ended.
+    /// Restores the cleaned offset of the previous run.
     pub(crate) fn resume_cleaning(&self, cleaned_to: Offset) {
         self.compaction.cleaned_to.store(cleaned_to.0, Ordering::Release);
     }
 
-    /// No cleaning is tried again before the log is opened anew.
+    /// Disables cleaning until the log is reopened.
     pub(crate) fn give_up_cleaning(&self) {
         self.compaction.is_uncleanable.store(true, Ordering::Relaxed);
     }
 
-    /// Whether cleaning was given up.
+    /// Returns true if cleaning is disabled after a failure.
     pub(crate) fn is_uncleanable(&self) -> bool {
         self.compaction.is_uncleanable.load(Ordering::Relaxed)
     }
 
-    /// Claims the partition for a cleaning, unless another thread has.
+    /// Reserves the partition for a cleaning. Returns `None` if another thread is cleaning it.
     pub(crate) fn claim(&self) -> Option<Claim<'_>> {
         let is_busy = &self.compaction.is_busy;
-        let claimed = is_busy.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
-        claimed.is_ok().then(|| Claim(is_busy))
+        let acquired = is_busy.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
+        acquired.is_ok().then(|| Claim(is_busy))
     }
 
-    /// Whether a thread has claimed the partition.
+    /// Returns true if a thread has reserved the partition for a cleaning.
     pub(super) fn is_claimed(&self) -> bool {
         self.compaction.is_busy.load(Ordering::Acquire)
     }
 
-    /// What there is to clean now.
+    /// Returns the plan for the next cleaning, or `None` if no cleaning is needed or possible.
     pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, Failure> {
         let config = self.config.load();
-        let is_out = self.is_uncleanable()
+        let is_excluded = self.is_uncleanable()
             || self.is_claimed()
             || self.close_cause().is_some()
             || self.future_dir().is_some();
-        if !config.cleanup_compact || is_out {
+        if !config.cleanup_compact || is_excluded {
             return Ok(None);
         }
         let policy = CleaningPolicy {
@@ -118,14 +118,15 @@ impl Partition {
         Ok(plan_cleaning(&facts, &policy, now))
     }
 
-    /// Files are looked into only for what the policy asks of dirty segments.
+    /// Collects the segment data for the plan. Reads timestamps from files only for dirty segments, and only if the policy needs
+    /// them.
     fn segment_facts(&self, policy: &CleaningPolicy) -> Result<Vec<SegmentFacts>, StorageError> {
         let segments = self.log().segments();
         let needs_times = policy.lag_ms_min > 0 || policy.lag_ms_max < i64::MAX;
         let nexts = segments.iter().skip(1).map(|next| next.base_offset).chain([Offset(i64::MAX)]);
         let facts = segments.iter().zip(nexts).map(|(segment, next)| {
-            let is_asked = needs_times && next > self.cleaned_to();
-            let times = if is_asked { self.log().times_of(segment.base_offset)? } else { None };
+            let needs_segment_times = needs_times && next > self.cleaned_to();
+            let times = if needs_segment_times { self.log().times_of(segment.base_offset)? } else { None };
             Ok(SegmentFacts {
                 base_offset: segment.base_offset,
                 size_bytes: segment.size_bytes,
@@ -136,24 +137,25 @@ impl Partition {
         facts.collect()
     }
 
-    /// Makes durable what is to be cleaned. The recovery point must be noted before the cleaning, for nobody could tell a
-    /// loss from a hole afterwards.
+    /// Flushes the records that will be cleaned. The recovery point must be stored before the cleaning, because afterwards lost
+    /// data cannot be distinguished from a compaction gap.
     pub(crate) fn prepare_cleaning(&self) -> Result<(), Failure> {
         self.flush()
     }
 
-    /// Carries out a plan; the caller has claimed the partition. `None` where that went away, or began to move, meanwhile.
+    /// Executes a plan. The caller must hold the `CleanerGuard`. Returns `None` if the partition was removed or started to move
+    /// in the meantime.
     pub(crate) fn compact(
         &self,
         plan: &CleaningPlan,
         limits: TableLimits,
         pace: &mut Pace<'_>,
     ) -> Result<Option<Compacted>, Failure> {
-        // A copy may hold values whose tombstones would be gone before it gets there.
+        // The future log may have copied values whose tombstones would be removed before it copies them.
         if self.future_dir().is_some() {
             return Ok(None);
         }
-        // Nothing moves while this cleans, but the plan may be of the log before a move.
+        // No move starts during a cleaning, but the plan may refer to the log from before an earlier move.
         let log = self.log.load_full();
         if !log.segments().iter().any(|segment| segment.base_offset == plan.dirty.end) {
             return Ok(None);
@@ -164,12 +166,13 @@ impl Partition {
         }
     }
 
-    /// An error that leaves the log open and does not pass by itself would recur in every cleaning.
+    /// Handles a cleaning error. A permanent error that leaves the log open would recur in every cleaning, so it marks the log as
+    /// uncleanable.
     fn cleaning_failed(&self, log: &Log, error: &StorageError) -> Failure {
         let failure = self.handle(log, error);
         if failure == Failure::Undone && !error.is_transient() {
             self.give_up_cleaning();
-            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "log is not compacted until it is opened again");
+            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "compaction failed; it is disabled until the log is reopened");
         }
         failure
     }
@@ -198,7 +201,7 @@ impl Partition {
             let swapped = self.in_folder(|| {
                 let is_swapped = log.swap(cleaned)?;
                 if is_swapped && next.is_none() {
-                    // A cut moves it back, and waits for the folder until then.
+                    // A truncation lowers this offset. It waits for the directory lock, so it cannot run before this store.
                     self.compaction.cleaned_to.store(end.0, Ordering::Release);
                 }
                 Ok::<_, StorageError>(is_swapped)
@@ -226,7 +229,8 @@ impl Partition {
         }
     }
 
-    /// Does something with names in the log's folder, unless they belong to another log by now.
+    /// Runs `work`, which accesses files in the log's directory by name. Returns `None` instead if the directory may now belong
+    /// to another log.
     pub(super) fn in_folder<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         if *is_retired { Ok(None) } else { work().map(Some) }

@@ -1,11 +1,12 @@
-//! The two results of a failed disk call of a partition.
+//! Handles failed disk operations of a partition. There are two results:
 //!
 //! | result | cause | consequence |
 //! |---|---|---|
-//! | undone | a full disk or too many open files, and the log is as before | the request gets KAFKA_STORAGE_ERROR |
-//! | closed | any other failure; appends that are undone for [`UNDONE_MS_MAX`] while another replica can take over | the replica serves nothing until `partitions::offline` has opened it again |
+//! | undone | a full disk or too many open files, and the log is unchanged | the request gets KAFKA_STORAGE_ERROR |
+//! | closed | any other failure, or appends that keep failing for [`UNDONE_MS_MAX`] while another replica can take over | the replica serves no requests until `registry::offline` reopens it |
 //!
-//! The log decides between the two. This module informs the log directory, the waiting requests and the operator.
+//! The log decides which result applies. This module updates the log directory's health, fails the waiting requests and logs the
+//! error.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -16,13 +17,14 @@ use milena_storage::{Log, StorageError};
 
 use super::{Partition, now};
 
-/// How long appends may fail before the replica leaves its work to the others.
+/// How long appends may keep failing before the replica is closed so that other replicas take over.
 const UNDONE_MS_MAX: i64 = 2_000;
 
-/// A replica that serves for this long has recovered. One that is closed sooner waits longer for its next attempt.
+/// A replica that stays open for this long has recovered. If it is closed sooner, the next attempt to reopen it is delayed
+/// longer.
 const RECOVERED_AFTER_MS: i64 = 60_000;
 
-/// A failed change of a log whose consequences are already in effect.
+/// A failed change of a log. The failure has already been handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     #[error("the change was undone")]
@@ -51,7 +53,7 @@ pub(super) struct Failures {
     undone_since: AtomicI64,
     /// An error was logged since the last successful change. Repetitions are not logged.
     has_logged: AtomicBool,
-    /// The failures in a row before this log was opened, and the time at which it was.
+    /// The number of consecutive failures before this log was opened, and the time at which it was opened.
     inherited: OnceLock<(u32, Timestamp)>,
 }
 
@@ -83,11 +85,11 @@ impl Partition {
 
     pub(super) fn handle(&self, log: &Log, error: &StorageError) -> Failure {
         if !std::ptr::eq(log, &**self.log()) {
-            // A move has replaced the log meanwhile.
+            // The replica has moved to another log directory in the meantime.
             return Failure::Undone;
         }
         let dir = self.dir();
-        let is_of_directory = dir.health.report(error);
+        let is_directory_failure = dir.health.report(error);
         if log.is_retired() {
             return Failure::Closed;
         }
@@ -95,13 +97,14 @@ impl Partition {
             let is_damage = matches!(error, StorageError::Corrupt { .. });
             return self.close_after_failure(CloseCause { message: error.to_string(), is_damage });
         }
-        if !is_of_directory && !self.failures.has_logged.swap(true, Ordering::Relaxed) {
+        if !is_directory_failure && !self.failures.has_logged.swap(true, Ordering::Relaxed) {
             tracing::error!(topic = %self.topic, partition = self.index.0, %error, "disk call failed; the log is unchanged");
         }
         Failure::Undone
     }
 
-    /// A full directory is not covered here: it gives up all of its leaderships at once.
+    /// Closes the replica if its appends keep failing and another replica can take over. A full directory is handled elsewhere:
+    /// it gives up all of its leaderships at once.
     pub(super) fn close_if_appends_keep_failing(
         &self,
         state: &Replica,
@@ -144,12 +147,12 @@ impl Partition {
         Failure::Closed
     }
 
-    /// Takes over the number of failures in a row from the offline replica that this partition replaces.
+    /// Copies the number of consecutive failures from the offline replica that this partition replaces.
     pub(crate) fn inherit_failures(&self, count: u32) {
         self.failures.inherited.get_or_init(|| (count, now()));
     }
 
-    /// The inherited failures, unless the replica has recovered since.
+    /// Returns the number of inherited failures, or 0 if the replica has recovered since.
     pub(crate) fn recent_failures(&self) -> u32 {
         let inherited = self.failures.inherited.get();
         inherited
@@ -157,7 +160,7 @@ impl Partition {
             .map_or(0, |(count, _)| *count)
     }
 
-    /// The reason why the replica is closed, if it is.
+    /// Returns the reason why the replica is closed, or `None` if it is open.
     pub(crate) fn close_cause(&self) -> Option<&CloseCause> {
         self.failures.close_cause.get()
     }

@@ -1,9 +1,8 @@
-//! Waiting for the disk and for other replicas, and the syncs that somebody waits for.
+//! Flushing a partition, and waiting until appended records are synced or replicated.
 //!
-//! Where `flush.messages` asks for it, an append holds the high watermark before its records and sees to it that a flush
-//! runs in the background. One flush serves every append that came before it; those that come meanwhile are
-//! served by the next. Nothing that is held is acknowledged or shown to a consumer. A sync that fails fails the whole log
-//! directory.
+//! If `flush.messages` requires a sync, an append holds the high watermark below its records and starts a background flush. One
+//! flush covers all earlier appends; appends that arrive during a flush are covered by the next one. Held records are neither
+//! acknowledged nor visible to consumers. A failed sync fails the whole log directory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +17,7 @@ use crate::runtime::task;
 impl Partition {
     /// Waits until every in-sync replica has the records of an append.
     pub(crate) async fn committed(&self, appended: &Appended) -> Result<(), ErrorCode> {
-        // Whoever followed in between may have other records at these offsets, which another leader has committed.
+        // If this replica was a follower in between, these offsets may now hold records that another leader committed.
         let is_lost =
             |progress: &Progress| progress.led_since.is_none_or(|since| since > appended.leader_epoch);
         let is_committed =
@@ -32,14 +31,14 @@ impl Partition {
             _ => return Err(ErrorCode::NotLeaderOrFollower),
         }
         let state = self.lock();
-        // Resigned since, as when the topic is deleted.
+        // The replica may have resigned since, for example because the topic was deleted.
         if !state.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         if state.has_enough_in_sync() { Ok(()) } else { Err(ErrorCode::NotEnoughReplicasAfterAppend) }
     }
 
-    /// Waits until the disk has the records of an append, where the topic asks for that.
+    /// Waits until the records of an append are synced to disk, if the topic's configuration requires that.
     pub(crate) async fn durable(&self, appended: &Appended) -> Result<(), ErrorCode> {
         let is_durable =
             |progress: &Progress| progress.held_from.is_none_or(|from| from > appended.last_offset);
@@ -50,11 +49,11 @@ impl Partition {
         }
     }
 
-    /// Makes finished segments durable; the active one too where `flush.ms` asks for it or somebody waits still.
+    /// Flushes the log if it has unsynced finished segments, if `flush.ms` has expired, or if an append still waits for a sync.
     pub(crate) fn flush_if_old(&self) -> Result<(), Failure> {
         let flushed_at = Timestamp(self.flushed_at.load(Ordering::Relaxed));
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
-        // A checkpoint may have made durable what waits.
+        // A checkpoint may already have synced the held records without releasing them.
         let is_held = self.progress().held_from.is_some();
         let is_old = || now().ms_since(flushed_at) >= self.config.load().flush_ms;
         if is_finished || is_held || self.log().durable_end() < self.log().end_offset() && is_old() {
@@ -63,7 +62,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Starts a flush unless one runs, which then looks for what it has not covered. The caller has the lock.
+    /// Starts a background flush unless one is running. A running flush repeats until no records are held. The caller must hold
+    /// the state lock.
     pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
         if !self.is_flushing.swap(true, Ordering::Relaxed) {
             let partition = self.clone();

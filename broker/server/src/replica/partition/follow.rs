@@ -1,7 +1,7 @@
-//! A partition as follower: the leader's batches are appended as they are, what the leader has not is cut off.
+//! The follower side of a partition: appends the leader's batches unchanged and truncates records that the leader does not have.
 //!
-//! Called by the fetchers ([`crate::replication::fetcher`]) alone, and only for the epoch that the partition follows in: whoever
-//! leads, or follows another, by now is left as it is.
+//! Only the fetchers ([`crate::replication::fetcher`]) call it, and each call names a leader epoch. The call changes nothing if
+//! the replica has since become the leader or follows in another epoch.
 
 use std::collections::VecDeque;
 
@@ -14,26 +14,26 @@ use milena_storage::{Log, Placed, StorageError};
 
 use super::{Failure, Partition, now, producers};
 
-/// How a log is cut off.
+/// The target of a log truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cut {
-    /// Where it agrees with a leader that answered this.
+    /// Truncate to the divergence offset, computed from this response of the leader.
     Diverged(EpochEnd),
-    /// At an offset.
+    /// Truncate to this offset.
     At(Offset),
-    /// Everything; it begins at this offset.
+    /// Delete all records and restart the log at this offset.
     All(Offset),
-    /// What is not known to be committed, if its records have no epochs.
+    /// Truncate to the high watermark if the log has no leader epochs.
     Unproven,
 }
 
 impl Partition {
-    /// Follows the leader of `epoch`. Those who wait are told. Yields whether the leader is another than before.
+    /// Becomes a follower of the leader of `epoch` and notifies the waiting requests. Returns true if the leader changed.
     pub(crate) fn follow(&self, epoch: LeaderEpoch, partition_epoch: i32) -> bool {
         let mut state = self.lock();
-        let is_news = state.follow(epoch, partition_epoch);
+        let is_new_leader = state.follow(epoch, partition_epoch);
         self.publish(&state);
-        is_news
+        is_new_leader
     }
 
     /// Whether this replica is throttled as follower.
@@ -41,23 +41,23 @@ impl Partition {
         self.config.load().follower_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Where the log stands.
+    /// Returns the log end offset and the last epoch of the log.
     pub(crate) fn position(&self) -> Position {
         let last_epoch = self.log().last_epoch().unwrap_or(LeaderEpoch::NONE);
         Position { log_end: self.log().end_offset(), last_epoch }
     }
 
-    /// Whether appending `fetched` may wait for a sync: for `flush.messages`, or before segments are deleted.
+    /// Returns true if appending `fetched` may block on a sync, either for `flush.messages` or before segments are deleted.
     pub(crate) fn may_sync(&self, fetched: &Fetched) -> bool {
         self.config.load().flush_messages < i64::MAX || fetched.log_start > self.log().start_offset()
     }
 
-    /// Appends what the leader of `epoch` has behind this log, and learns how far it is committed and where it starts.
-    /// Blocks where `flush.messages` asks for a sync: what the next fetch says to be here is then on the disk.
+    /// Appends the records fetched from the leader of `epoch`, and updates the high watermark and the log start offset. Blocks if
+    /// `flush.messages` requires a sync, so that the next fetch offset covers only synced records.
     pub(crate) fn append_fetched(&self, fetched: Fetched, epoch: LeaderEpoch) -> Result<Position, StepError> {
         let offset = fetched.offset;
         let appended = self.append_unsynced(fetched, epoch);
-        // A refusal says how far the log goes, too.
+        // Flush even if the append was rejected, because the error also reports the log end offset.
         let is_due = self.log().end_offset() - self.log().durable_end() >= self.config.load().flush_messages;
         if is_due && let Err(failure) = self.flush() {
             let last_epoch = self.log().epoch_of(offset + -1).unwrap_or(LeaderEpoch::NONE);
@@ -99,46 +99,46 @@ impl Partition {
         self.refused()
     }
 
-    /// Resolves `cut` to an offset. Returns it with the log end offset after it, to which the caller lowers the checkpoints
-    /// before it calls [`Partition::cut`].
-    pub(crate) fn plan_cut(&self, epoch: LeaderEpoch, cut: Cut) -> Result<(Cut, Offset), StepError> {
+    /// Resolves `target` to an offset. Also returns the log end offset after the truncation. The caller must lower the
+    /// checkpoints to that offset before it calls [`Partition::cut`].
+    pub(crate) fn plan_cut(&self, epoch: LeaderEpoch, target: Cut) -> Result<(Cut, Offset), StepError> {
         let state = self.lock();
         state.check_follower(epoch).map_err(|_| self.refused())?;
-        let offset = self.place_of(cut, state.high_watermark());
-        if let Cut::All(_) = cut {
-            return Ok((cut, offset));
+        let offset = self.place_of(target, state.high_watermark());
+        if let Cut::All(_) = target {
+            return Ok((target, offset));
         }
         let end = self.change_log(|log| log.end_after_truncation(offset));
         Ok((Cut::At(offset), end.map_err(|failure| step_error(failure, self.position()))?))
     }
 
-    /// Truncates the log as follower of the leader of `epoch`. Blocks.
-    pub(crate) fn cut(&self, epoch: LeaderEpoch, cut: Cut) -> Result<Position, StepError> {
+    /// Truncates the log as a follower of the leader of `epoch`. Blocks.
+    pub(crate) fn cut(&self, epoch: LeaderEpoch, target: Cut) -> Result<Position, StepError> {
         let done = self.in_folder(|| {
             let mut state = self.lock();
             if state.check_follower(epoch).is_err() {
                 return Ok(Err(self.refused()));
             }
-            self.change_log(|log| self.truncate(log, &mut state, cut)).map(|()| Ok(self.position()))
+            self.change_log(|log| self.truncate(log, &mut state, target)).map(|()| Ok(self.position()))
         });
         done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
 
-    fn truncate(&self, log: &Log, state: &mut Replica, cut: Cut) -> Result<(), StorageError> {
-        let (from, offset) = (log.end_offset(), self.place_of(cut, state.high_watermark()));
-        let end = if cut == Cut::All(offset) { offset } else { log.end_after_truncation(offset)? };
-        let truncated = match cut {
+    fn truncate(&self, log: &Log, state: &mut Replica, target: Cut) -> Result<(), StorageError> {
+        let (from, offset) = (log.end_offset(), self.place_of(target, state.high_watermark()));
+        let end = if target == Cut::All(offset) { offset } else { log.end_after_truncation(offset)? };
+        let truncated = match target {
             Cut::All(_) => log.truncate_fully(offset).map(|()| true),
             _ => log.truncate_to(offset),
         };
         if !matches!(truncated, Ok(true)) && !log.is_closed() {
             return truncated.map(drop);
         }
-        // The next recovery of a closed log must not miss these records either.
+        // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(end);
         self.compaction.cut_at(end);
         let restored = truncated.and_then(|_| {
-            // The records that the leader has deleted were committed.
+            // Records that the leader has deleted were committed.
             state.learn_high_watermark(log.start_offset());
             self.cut_future();
             producers::restore(log, state, now()).inspect_err(|_| log.abandon())
@@ -149,9 +149,9 @@ impl Partition {
         restored
     }
 
-    fn place_of(&self, cut: Cut, high_watermark: Offset) -> Offset {
+    fn place_of(&self, target: Cut, high_watermark: Offset) -> Offset {
         let log_end = self.log().end_offset();
-        match cut {
+        match target {
             Cut::Diverged(leader) => {
                 let (epoch, end_offset) = self.log().end_of_epoch(leader.epoch);
                 truncation::target(leader, EpochEnd { epoch, end_offset }, log_end, high_watermark)
@@ -165,7 +165,7 @@ impl Partition {
     }
 }
 
-/// An undone step is tried again from `position`.
+/// Converts a log failure to a fetcher error. An undone step is retried from `position`.
 fn step_error(failure: Failure, position: Position) -> StepError {
     match failure {
         Failure::Undone => StepError::Refused(position),
@@ -173,7 +173,7 @@ fn step_error(failure: Failure, position: Position) -> StepError {
     }
 }
 
-/// The batches of another log at the offsets that they have there.
+/// Prepares batches from another log for appending at their original offsets.
 pub(super) fn placed(batches: &[RecordBatch]) -> Vec<Placed<'_>> {
     let place = |batch| {
         let header = RecordBatch::header(batch);
@@ -182,25 +182,25 @@ pub(super) fn placed(batches: &[RecordBatch]) -> Vec<Placed<'_>> {
     batches.iter().map(place).collect()
 }
 
-/// What the leader of `epoch`, or one before it, wrote. A last batch that is cut off by the size of the answer is left out.
+/// Returns the batches written in `epoch` or earlier. Omits a last batch that the response size limit left incomplete.
 fn whole_batches(records: Records, epoch: LeaderEpoch) -> Result<Vec<RecordBatch>, BatchError> {
     let Records::Bytes(bytes) = records else { return Ok(Vec::new()) };
-    let mut whole = Vec::new();
+    let mut complete = Vec::new();
     for batch in batches(bytes) {
         match batch {
             Ok(batch) if batch.header().leader_epoch > epoch => break,
             Ok(batch) => {
                 batch.check_crc()?;
-                whole.push(batch);
+                complete.push(batch);
             }
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => return Err(error),
         }
     }
-    Ok(whole)
+    Ok(complete)
 }
 
-/// Neighbours that fit a segment together.
+/// Groups consecutive batches so that each group fits into one segment.
 pub(super) fn groups(
     batches: Vec<RecordBatch>,
     segment_bytes: usize,

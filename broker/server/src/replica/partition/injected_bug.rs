@@ -1,4 +1,4 @@
-//! The mistake that the simulation can build in, to see whether it finds it.
+//! A bug that the simulation can inject, to verify that the simulation detects it.
 
 use std::cell::Cell;
 
@@ -6,7 +6,7 @@ thread_local! {
     static IS_TRUNCATION_SKIPPED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Lets every leader of the process say of every log that it is a prefix of its own.
+/// Disables divergence detection: every leader in the process treats every follower's log as a prefix of its own.
 pub fn skip_truncation() {
     IS_TRUNCATION_SKIPPED.set(true);
 }

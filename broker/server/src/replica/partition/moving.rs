@@ -1,17 +1,17 @@
-//! A log on its way to another directory of this broker (KIP-113): a copy beside the log is filled from it, and takes its
-//! place once it holds all of it and the controller knows where it will be (KIP-858).
+//! Moves a log to another log directory of this broker (KIP-113). A copy (the future log) is filled from the current log. It
+//! replaces the current log once it has all records and the controller knows the new directory (KIP-858).
 //!
-//! | step | who | holds |
+//! | step | caller | locks held |
 //! |---|---|---|
-//! | begin: the copy is opened in a folder `<topic>-<partition>.<unique>-future` | AlterReplicaLogDirs, the start | the copy |
-//! | copy: some batches go over as they are | a mover | the copy |
-//! | cut: the copy is truncated like the log, or closed | a follower | the log, the copy |
-//! | promote: the folder of the copy gets the name of the log's | a mover | the right to compact, the folder, the log, the copy |
+//! | begin: the copy is opened in a directory `<topic>-<partition>.<unique>-future` | AlterReplicaLogDirs, startup | the copy |
+//! | copy: some batches are copied unchanged | a mover task | the copy |
+//! | truncate: the copy is truncated like the log, or closed | a follower | the log, the copy |
+//! | promote: the copy's directory is renamed to the log's name | a mover task | the cleaner guard, the directory, the log, the copy |
 //!
-//! A log is not cleaned while there is a copy of it, and nothing is copied while a cleaning ends that began before.
+//! A log is not compacted while it has a copy. Copying waits for a compaction that was already running.
 //!
-//! The copy is a log of its own: it derives its indexes and its producer state from the batches. The producers, the high
-//! watermark and the followers of the partition stay as they are at the promotion. A closed copy ends the move.
+//! The copy is an independent log that derives its indexes and producer state from the batches. The promotion does not change the
+//! partition's producers, high watermark or followers. If the copy is closed, the move ends.
 //!
 //! Source: `ReplicaAlterLogDirsThread` and `Partition.maybeReplaceCurrentWithFutureReplica` of Apache Kafka.
 
@@ -27,10 +27,10 @@ use super::follow::{groups, placed};
 use super::{Partition, ReplicaProducers, log_config, now, producers, replica_rules};
 use crate::replica::registry::LogDir;
 
-/// Bytes that one step copies.
+/// Maximum number of bytes that one step copies.
 const STEP_BYTES: usize = 1 << 20;
 
-/// The copy.
+/// The copy of the log in the target directory.
 pub(super) struct Future {
     log: Log,
     dir: Arc<LogDir>,
@@ -38,56 +38,56 @@ pub(super) struct Future {
     state: Replica,
 }
 
-/// What a step came to.
+/// The result of one copy step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// So many bytes went over; there is more.
+    /// This many bytes were copied, and more remain.
     Copied(usize),
-    /// So many bytes went over, and the copy held all of the log a moment ago.
+    /// This many bytes were copied, and the copy has reached the log end offset from the start of the step.
     CaughtUp(usize),
-    /// There is no copy, or it waits for a cleaning of the log.
+    /// There is no copy, or copying waits for a compaction of the log.
     Idle,
 }
 
-/// What clients are told of a copy.
+/// The state of a copy, as reported to clients.
 pub(crate) struct FutureLog {
     pub(crate) dir: Arc<LogDir>,
     pub(crate) size_bytes: u64,
-    /// Offsets that it is behind.
+    /// Number of offsets by which the copy is behind the log.
     pub(crate) lag: i64,
 }
 
 impl Partition {
-    /// Opens the copy in `folder`, which is in `home`, or makes it.
+    /// Opens or creates the copy at `path`, which is inside `log_dir`.
     pub(crate) fn begin_move(
         &self,
         disk: &Arc<dyn Disk>,
-        home: &Arc<LogDir>,
-        folder: &Path,
+        log_dir: &Arc<LogDir>,
+        path: &Path,
     ) -> Result<(), StorageError> {
         let mut future = self.future();
-        let is_resumed = dir::read_topic_id(&**disk, folder)? == Some(self.topic_id);
+        let is_resumed = dir::read_topic_id(&**disk, path)? == Some(self.topic_id);
         let opening = Opening {
             clean: true,
             start_offset: Some(self.log().start_offset()),
             now: now(),
             may_have_gaps: true,
-            // An earlier version can have left out aborts.
+            // An earlier version may have omitted entries from the index of aborted transactions.
             rebuilds_aborted_index: is_resumed,
             ..Opening::default()
         };
         let config = self.config.load();
-        let log = Log::open(disk.clone(), folder, log_config(&config), opening)?;
+        let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
         if !is_resumed {
-            dir::write_topic_id(&**disk, folder, self.topic_id)?;
+            dir::write_topic_id(&**disk, path, self.topic_id)?;
             // Even without records, the copy has a start offset that another topic must not inherit.
-            dir::sync_topic_id(&**disk, folder)?;
+            dir::sync_topic_id(&**disk, path)?;
         }
         if log.end_offset() > self.log().end_offset() {
             log.truncate_fully(self.log().start_offset())?;
         }
         let state = Replica::new(self.node_id, log.end_offset(), replica_rules(&config, self.lag_ms_max));
-        let mut copy = Future { log, dir: home.clone(), state };
+        let mut copy = Future { log, dir: log_dir.clone(), state };
         copy.restore_producers()?;
         *future = Some(copy);
         Ok(())
@@ -103,12 +103,12 @@ impl Partition {
         self.future().as_ref().map_or(Ok(()), |future| future.log.finish())
     }
 
-    /// The directory of the copy.
+    /// Returns the log directory of the copy, if a move is in progress.
     pub(crate) fn future_dir(&self) -> Option<Arc<LogDir>> {
         self.future().as_ref().map(|future| future.dir.clone())
     }
 
-    /// What there is of the copy.
+    /// Returns the directory, size and lag of the copy, if a move is in progress.
     pub(crate) fn future_log(&self) -> Option<FutureLog> {
         self.future().as_ref().map(|future| FutureLog {
             dir: future.dir.clone(),
@@ -117,14 +117,14 @@ impl Partition {
         })
     }
 
-    /// Ends the move and gives the folder of the copy to `take`.
-    pub(crate) fn end_move<T>(&self, take: impl FnOnce(&LogDir, &Path) -> T) -> Option<T> {
+    /// Ends the move and passes the copy's directory to `consume`.
+    pub(crate) fn end_move<T>(&self, consume: impl FnOnce(&LogDir, &Path) -> T) -> Option<T> {
         let future = self.future().take()?;
         future.log.retire();
-        Some(take(&future.dir, future.log.folder()))
+        Some(consume(&future.dir, future.log.folder()))
     }
 
-    /// Copies some of what the copy lacks. Blocks.
+    /// Copies the next batches from the log to the copy. Blocks.
     pub(crate) fn copy_some(&self) -> Result<Step, StorageError> {
         let mut guard = self.future();
         let Some(future) = guard.as_mut().filter(|_| !self.is_claimed()) else { return Ok(Step::Idle) };
@@ -135,7 +135,7 @@ impl Partition {
             future.restore_producers()?;
         }
         let copied = match future.copy_step(&log, segment_bytes) {
-            // What came next was deleted meanwhile.
+            // The next records were deleted from the log in the meantime.
             Err(StorageError::OutOfRange { .. }) if future.must_begin_anew(&log) => {
                 return Ok(Step::Copied(0));
             }
@@ -145,34 +145,34 @@ impl Partition {
         Ok(if is_caught_up { Step::CaughtUp(copied) } else { Step::Copied(copied) })
     }
 
-    /// Cuts the copy off where the log was. The caller has cut the log, under its lock.
+    /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
     pub(super) fn cut_future(&self) {
         let Some(future) = &mut *self.future() else { return };
         let (start, end) = (self.log().start_offset(), self.log().end_offset());
-        let cut = if future.log.start_offset() > end || future.log.end_offset() < start {
+        let truncated = if future.log.start_offset() > end || future.log.end_offset() < start {
             future.log.truncate_fully(start)
         } else {
             future.log.truncate_to(end).map(drop)
         };
-        if let Err(error) = cut.and_then(|()| future.restore_producers()) {
+        if let Err(error) = truncated.and_then(|()| future.restore_producers()) {
             future.log.abandon();
             future.dir.health.report(&error);
             tracing::error!(topic = %self.topic, partition = self.index.0, %error, "cannot truncate the copy of a log; closing it");
         }
     }
 
-    /// Puts the copy in the place of the log, if it lacks no more than a step copies. `renamed` is where the former folder
-    /// goes, within its directory. Yields the former directory. Blocks; appends wait meanwhile.
+    /// Replaces the log with the copy, if one more step lets the copy catch up. The old partition directory is renamed to
+    /// `renamed` within its log directory. Returns the old log directory. Blocks, and appends wait until it returns.
     pub(crate) fn promote(
         &self,
         disk: &Arc<dyn Disk>,
         renamed: &str,
     ) -> Result<Option<Arc<LogDir>>, StorageError> {
-        // Most of it is synced before anybody has to wait.
+        // Sync most of the data before taking the locks that block appends.
         if let Some(future) = &*self.future() {
             future.log.flush()?;
         }
-        let Some(_claim) = self.claim() else { return Ok(None) };
+        let Some(_cleaner_guard) = self.claim() else { return Ok(None) };
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.lock();
         let mut guard = self.future();
@@ -180,7 +180,7 @@ impl Partition {
         if *is_retired || self.close_cause().is_some() || future.must_begin_anew(&former) {
             return Ok(None);
         }
-        // Where records come all the time, the copy holds all of them only while nobody can append.
+        // Under continuous writes, the copy can catch up completely only while appends are blocked.
         future.copy_step(&former, self.segment_bytes())?;
         if future.log.end_offset() != former.end_offset() {
             return Ok(None);
@@ -188,18 +188,18 @@ impl Partition {
         future.log.advance_start(former.start_offset())?;
         future.log.write_snapshot(&ReplicaProducers::new(&mut state, now()))?;
         future.log.close()?;
-        let home = self.dir();
-        let log = self.exchange_folders(disk, future, &former, &home.folder.join(renamed))?;
+        let log_dir = self.dir();
+        let log = self.exchange_folders(disk, future, &former, &log_dir.folder.join(renamed))?;
         self.dir.store(future.dir.clone());
         self.log.store(Arc::new(log));
         *guard = None;
         former.retire();
         self.publish(&state);
-        Ok(Some(home))
+        Ok(Some(log_dir))
     }
 
-    /// Gives the copy the name of the log, opens it there, and renames the log to `deleted`. After an error both have their
-    /// earlier names. A crash in between leaves two logs, and the metadata names the directory of the copy.
+    /// Renames the copy to the log's name, opens it there, and renames the old log to `deleted`. After an error, both keep their
+    /// previous names. A crash between the renames leaves two logs; the metadata then points to the directory of the copy.
     fn exchange_folders(
         &self,
         disk: &Arc<dyn Disk>,
@@ -223,7 +223,7 @@ impl Partition {
         rename(copy, &target)?;
         let exchange = || {
             disk.sync_dir(&future.dir.folder)
-                .map_err(|source| failed("sync folder", &future.dir.folder, source))?;
+                .map_err(|source| failed("sync directory", &future.dir.folder, source))?;
             let log = Log::open(disk.clone(), &target, log_config(&self.config.load()), opening)?;
             log.replay(&mut ())?;
             rename(former.folder(), deleted).map(|()| log)
@@ -246,7 +246,7 @@ impl Partition {
 }
 
 impl Future {
-    /// Whether what is there does not lead to anything in `log`.
+    /// Returns true if the copy ends below the start of `log` and must therefore restart from there.
     fn must_begin_anew(&self, log: &Log) -> bool {
         self.log.end_offset() < log.start_offset()
     }
@@ -257,7 +257,7 @@ impl Future {
         producers::restore(&self.log, &mut self.state, now())
     }
 
-    /// Copies what follows in `log`: at most [`STEP_BYTES`], but at least a batch. Yields the bytes.
+    /// Copies the next batches from `log`: at most [`STEP_BYTES`], but at least one batch. Returns the number of bytes.
     fn copy_step(&mut self, log: &Log, segment_bytes: usize) -> Result<usize, StorageError> {
         let (from, end) = (self.log.end_offset(), log.end_offset());
         if from >= end {
@@ -287,15 +287,15 @@ impl Future {
     }
 }
 
-/// The name of the folder of a copy; `unique` keeps it apart from others.
+/// Returns the directory name for a copy of `log`. `unique` distinguishes it from other copies.
 pub(crate) fn future_folder(log: &str, unique: Uuid) -> String {
     format!("{log}.{}{FUTURE_SUFFIX}", unique.simple())
 }
 
-/// The name of the log of which a folder of this name is a copy.
+/// Returns the name of the original log, if `name` is the directory name of a copy.
 pub(crate) fn log_of_future(name: &str) -> Option<&str> {
     name.strip_suffix(FUTURE_SUFFIX)?.rsplit_once('.').map(|(log, _)| log)
 }
 
-/// Ending of the folder of a copy.
+/// Suffix of the directory name of a copy.
 const FUTURE_SUFFIX: &str = "-future";

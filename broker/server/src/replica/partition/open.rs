@@ -17,7 +17,7 @@ use super::{Failure, Partition, Progress, ReplicaProducers, log_config, now, pro
 use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
 
-/// What opening a partition needs to know.
+/// The parameters for opening a partition.
 pub(crate) struct Opened<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) folder: &'a Path,
@@ -25,22 +25,22 @@ pub(crate) struct Opened<'a> {
     pub(crate) topic: ByteString,
     pub(crate) topic_id: TopicId,
     pub(crate) index: PartitionIndex,
-    /// Where the topic counts.
+    /// The topic's traffic metrics.
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) config: Arc<TopicConfig>,
     pub(crate) opening: Opening,
-    /// What the last run knew to be committed.
+    /// The high watermark stored by the previous run.
     pub(crate) high_watermark: Option<Offset>,
     /// The log directory.
     pub(crate) dir: Arc<LogDir>,
     /// `replica.lag.time.max.ms`.
     pub(crate) lag_ms_max: i64,
-    /// The folder names the topic's id already.
+    /// True if the partition directory already stores the topic id.
     pub(crate) has_topic_id: bool,
 }
 
-/// Bytes of a log's active segment from which on a checkpoint syncs it, so that a crash makes the next start read less. A
-/// log that grew by as much since the last checkpoint is left alone: producers would wait for the disk meanwhile.
+/// A checkpoint syncs the active segment once it has this many unchecked bytes, which shortens recovery after a crash. A log that
+/// grew by this much since the last checkpoint is skipped, because the sync would stall its producers.
 const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
@@ -54,24 +54,24 @@ impl Partition {
         self.log().forget_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
     }
 
-    /// Opens or makes the log in the folder and rebuilds the producers from the newest snapshot and what follows it.
-    pub(crate) fn open(opened: Opened<'_>) -> Result<Self, StorageError> {
+    /// Opens or creates the log, and rebuilds the producer state from the latest snapshot and the records after it.
+    pub(crate) fn open(params: Opened<'_>) -> Result<Self, StorageError> {
         let now = now();
-        let opening = Opening { now, ..opened.opening };
-        let log = Log::open(opened.disk.clone(), opened.folder, log_config(&opened.config), opening)?;
-        if !opened.has_topic_id {
-            dir::write_topic_id(&**opened.disk, opened.folder, opened.topic_id)?;
+        let opening = Opening { now, ..params.opening };
+        let log = Log::open(params.disk.clone(), params.folder, log_config(&params.config), opening)?;
+        if !params.has_topic_id {
+            dir::write_topic_id(&**params.disk, params.folder, params.topic_id)?;
         }
         if let Some(repair) = log.repair() {
-            let (topic, partition) = (&opened.topic, opened.index.0);
+            let (topic, partition) = (&params.topic, params.index.0);
             let (segment, position, bytes, reason) =
                 (repair.path.display(), repair.position, repair.bytes, &repair.reason);
             let side_files = &repair.side_files;
             tracing::warn!(%topic, partition, %segment, position, bytes, reason, ?side_files, "recovery truncated the log");
         }
         let mut replica =
-            Replica::new(opened.node_id, log.end_offset(), replica_rules(&opened.config, opened.lag_ms_max));
-        replica.restore_high_watermark(opened.high_watermark.unwrap_or_default().max(log.start_offset()));
+            Replica::new(params.node_id, log.end_offset(), replica_rules(&params.config, params.lag_ms_max));
+        replica.restore_high_watermark(params.high_watermark.unwrap_or_default().max(log.start_offset()));
         producers::restore(&log, &mut replica, now)?;
         let progress = Progress {
             high_watermark: replica.high_watermark(),
@@ -87,19 +87,19 @@ impl Partition {
             has_failed: false,
         };
         Ok(Self {
-            key: PartitionKey { topic: opened.topic.to_string(), index: opened.index },
-            topic: opened.topic,
-            topic_id: opened.topic_id,
-            index: opened.index,
-            traffic: opened.traffic,
+            key: PartitionKey { topic: params.topic.to_string(), index: params.index },
+            topic: params.topic,
+            topic_id: params.topic_id,
+            index: params.index,
+            traffic: params.traffic,
             log: ArcSwap::from_pointee(log),
-            dir: ArcSwap::new(opened.dir),
+            dir: ArcSwap::new(params.dir),
             future: Mutex::new(None),
             is_flushing: AtomicBool::new(false),
             state: Mutex::new(replica),
-            config: ArcSwap::new(opened.config),
-            node_id: opened.node_id,
-            lag_ms_max: opened.lag_ms_max,
+            config: ArcSwap::new(params.config),
+            node_id: params.node_id,
+            lag_ms_max: params.lag_ms_max,
             progress: watch::Sender::new(progress),
             producer_count: AtomicUsize::new(0),
             flushed_at: AtomicI64::new(now.0),
@@ -110,15 +110,16 @@ impl Partition {
         })
     }
 
-    /// Stops leading for good and writes what the next start needs to read nothing, once the disk is synced.
+    /// Resigns permanently and writes the files that let the next startup skip log recovery. The caller must sync the disk
+    /// afterwards.
     pub(crate) fn close(&self) -> Result<(), Failure> {
         let mut state = self.lock();
-        // A connection that did not drain may still bring records: behind the end that is noted now, nobody would see them.
+        // A connection that did not drain could still append. Records after the end offset stored here would be invisible.
         let epoch = state.leader_epoch();
         state.resign(epoch);
         self.publish(&state);
         self.change_log(|log| {
-            // An empty snapshot too saves the next start from looking for producers in the whole log.
+            // Even an empty snapshot saves the next startup from scanning the whole log for producers.
             if log.was_written() && log.end_offset() > Offset::ZERO {
                 log.write_snapshot(&ReplicaProducers::new(&mut state, now()))?;
             }
@@ -126,50 +127,51 @@ impl Partition {
         })
     }
 
-    /// Takes in that the disk was synced after [`Partition::close`].
+    /// Records that the disk was synced after [`Partition::close`].
     pub(crate) fn closed(&self) {
         self.log().mark_durable();
     }
 
-    /// Moves the recovery point to the end where it fell far behind and the log has come to rest.
+    /// Advances the recovery point to the log end if it is far behind and the log is no longer growing fast.
     pub(crate) fn checkpoint_if_far(&self) -> Result<(), Failure> {
         let unchecked = self.log().unchecked_bytes();
         let before = self.unchecked_bytes.swap(unchecked, Ordering::Relaxed);
-        // There is less where a new segment was begun.
+        // The count decreases when a new segment starts.
         let grown = unchecked.checked_sub(before).unwrap_or(unchecked);
         if unchecked < CHECKPOINT_BYTES || grown >= CHECKPOINT_BYTES {
             return Ok(());
         }
         let checkpoint = |log: &Log| {
-            // A restart then finds the producers without reading what the recovery point covers.
+            // With this snapshot, a restart restores the producers without reading below the recovery point.
             log.write_snapshot(&ReplicaProducers::new(&mut self.lock(), now()))?;
             log.checkpoint()
         };
         self.in_folder(|| self.change_log(checkpoint)).map(drop)
     }
 
-    /// Bytes that were read and checked when the log was opened.
+    /// Returns the number of bytes that were read and verified when the log was opened.
     pub(crate) fn scanned_bytes(&self) -> u64 {
         self.log().scanned_bytes()
     }
 
-    /// Stops leading for good and gives the folder up to `take`. No file is made or removed by its name afterwards.
-    pub(crate) fn retire<T>(&self, take: impl FnOnce(&Path) -> T) -> T {
+    /// Resigns permanently and passes the partition directory to `consume`. Afterwards the partition creates and deletes no files
+    /// under that path.
+    pub(crate) fn retire<T>(&self, consume: impl FnOnce(&Path) -> T) -> T {
         let mut is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         *is_retired = true;
         self.resign(self.progress().leader_epoch);
         self.log().retire();
-        take(self.log().folder())
+        consume(self.log().folder())
     }
 
-    /// Forgets producers that were silent for this long.
+    /// Removes the producers that have been idle for `silence_ms_max`.
     pub(crate) fn expire_producers(&self, silence_ms_max: i64) {
         let mut state = self.lock();
         state.expire_producers(now(), silence_ms_max);
         self.publish(&state);
     }
 
-    /// Where the start after a crash begins to read.
+    /// Returns the offset at which log recovery starts after a crash.
     pub(crate) fn recovery_point(&self) -> Offset {
         self.log().recovery_point()
     }

@@ -1,11 +1,12 @@
-//! The producer state of a replica as its log sees it: snapshots, and the batches that the log applies.
+//! Connects a replica's producer state to its log, which writes producer snapshots and applies batches to the state.
 
 use milena_core::partition::{BatchMetadata, Marker, Replica, Restored};
 use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
-/// Offsets at the end of a log that are searched for the batches and the ends of transactions that a snapshot lacks.
+/// Number of offsets at the end of a log that are scanned for the batches and transaction markers that a snapshot does not
+/// contain.
 const RECALLED_OFFSETS: i64 = 100_000;
 
 pub(super) struct ReplicaProducers<'a> {
@@ -38,7 +39,7 @@ impl ProducerState for ReplicaProducers<'_> {
     }
 }
 
-/// Restores the producers of a replica that has none.
+/// Restores the producer state of a replica from its log. The state must be empty.
 pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Result<(), StorageError> {
     let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;
     let has_markers = || replica.producers().iter().any(|producer| producer.coordinator_epoch >= 0);
@@ -48,7 +49,7 @@ pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Resul
     Ok(())
 }
 
-/// Restores, from the end of the log, the batches of each producer before the one that its snapshot holds.
+/// Restores each producer's earlier batches by scanning the end of the log. A snapshot holds only the last batch of a producer.
 pub(super) fn recall_batches(log: &Log, replica: &mut Replica) -> Result<(), StorageError> {
     producer_batches_before(log, log.end_offset())?.iter().rev().for_each(|header| replica.recall(header));
     Ok(())
@@ -56,8 +57,8 @@ pub(super) fn recall_batches(log: &Log, replica: &mut Replica) -> Result<(), Sto
 
 fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
     let (from, mut headers) = ((end + -RECALLED_OFFSETS).max(log.start_offset()), Vec::new());
-    let is_wanted = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
-    log.headers_from(from, |header| headers.extend(is_wanted(header).then_some(*header)))?;
+    let is_relevant = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
+    log.headers_from(from, |header| headers.extend(is_relevant(header).then_some(*header)))?;
     Ok(headers)
 }
 

@@ -1,4 +1,4 @@
-//! Reads of a partition: batches for consumers and coordinators, offsets by time.
+//! Reads from a partition: batches for consumers and coordinators, and offset lookups by timestamp.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, Records, Timestamp};
 use milena_storage::{ReadLimits, TimestampedOffset};
@@ -7,41 +7,41 @@ use milena_core::partition::check_leader;
 
 use super::Partition;
 
-/// What is asked of a partition.
+/// The parameters of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadRequest {
     pub(crate) offset: Offset,
-    /// The epoch the reader believes in, -1 if it does not say.
+    /// The leader epoch that the reader expects, or -1 if not provided.
     pub(crate) current_leader_epoch: LeaderEpoch,
-    /// The epoch of the last record the reader has, -1 if it does not say.
+    /// The epoch of the reader's last record, or -1 if not provided.
     pub(crate) last_fetched_epoch: LeaderEpoch,
     pub(crate) bytes_max: usize,
-    /// The first batch comes even if it is larger.
+    /// Return the first batch even if it exceeds `bytes_max`.
     pub(crate) at_least_one: bool,
     pub(crate) isolation: Isolation,
-    /// Only the leader answers, no follower.
+    /// Reject the read if this replica is a follower.
     pub(crate) leader_only: bool,
 }
 
-/// How far a reader sees.
+/// The offset up to which a reader may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Isolation {
-    /// Everything: a follower.
+    /// Up to the log end offset. Used by followers.
     LogEnd,
-    /// What is committed.
+    /// Up to the high watermark.
     Uncommitted,
-    /// Nothing from the first open transaction on; aborted ones are told.
+    /// Up to the last stable offset. The result lists the aborted transactions.
     Committed,
 }
 
-/// Where the reader's log and this one part.
+/// The point at which the reader's log diverges from this log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Diverged {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) end_offset: Offset,
 }
 
-/// Whole batches, and how far the partition reaches.
+/// The result of a read: complete batches and the partition's current offsets.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Read {
     pub(crate) records: Records,
@@ -50,17 +50,17 @@ pub(crate) struct Read {
     pub(crate) log_start_offset: Offset,
     /// The log end before the read.
     pub(crate) log_end: Offset,
-    /// Producer and first offset of the transactions to leave out, in the order of their first offsets.
+    /// Producer id and first offset of each aborted transaction, sorted by first offset.
     pub(crate) aborted: Vec<(ProducerId, Offset)>,
-    /// The reader must truncate first; there are no records then.
+    /// If set, the reader must truncate its log first and `records` is empty.
     pub(crate) diverged: Option<Diverged>,
-    /// A replica that the reader does better to ask; there are no records then.
+    /// The preferred read replica. If set, `records` is empty.
     pub(crate) preferred: Option<NodeId>,
-    /// The records end with their segment; more stand in the next one, which another read yields.
+    /// True if the read stopped at the end of a segment. Another read returns the records of the next segment.
     pub(crate) ends_early: bool,
 }
 
-/// A record, or an end of the log, as ListOffsets tells it.
+/// The result of a ListOffsets lookup: a record, or the start or end of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Found {
     pub(crate) timestamp: Timestamp,
@@ -72,7 +72,7 @@ impl Partition {
     /// Reads batches. Never waits for an append.
     pub(crate) fn read(&self, request: &ReadRequest) -> Result<Read, ErrorCode> {
         self.dir.load().health.check_read()?;
-        // The progress comes first: the log that is loaded after it has the aborts of every transaction that it calls stable.
+        // Load the progress before the log, so that the log contains every aborted transaction below the last stable offset.
         let progress = self.progress();
         if progress.has_failed {
             return Err(ErrorCode::KafkaStorageError);
@@ -110,14 +110,15 @@ impl Partition {
         Ok(Read { records, aborted, ends_early, ..read })
     }
 
-    /// Compares the epoch that a reader believes in; followers answer those who do not ask the leader alone.
-    pub(crate) fn check_reader(&self, believed: LeaderEpoch, leader_only: bool) -> Result<(), ErrorCode> {
+    /// Checks the leader epoch that a reader expects. A follower accepts the read unless `leader_only` is set.
+    pub(crate) fn check_reader(&self, expected_epoch: LeaderEpoch, leader_only: bool) -> Result<(), ErrorCode> {
         let progress = self.progress();
-        let answers = progress.is_leader || progress.is_follower && !leader_only;
-        check_leader(believed, progress.leader_epoch, answers)
+        let may_respond = progress.is_leader || progress.is_follower && !leader_only;
+        check_leader(expected_epoch, progress.leader_epoch, may_respond)
     }
 
-    /// Whether the log of a reader that ends at `offset` in `last_fetched_epoch` is a prefix of this one (KIP-595).
+    /// Returns the divergence point if the reader's log, which ends at `offset` in `last_fetched_epoch`, is not a prefix of this
+    /// log (KIP-595).
     fn divergence(&self, request: &ReadRequest) -> Result<Option<Diverged>, ErrorCode> {
         #[cfg(feature = "simulation")]
         if super::injected_bug::is_truncation_skipped() {
@@ -130,14 +131,14 @@ impl Partition {
         if epoch.0 < 0 || end_offset.0 < 0 || request.offset < self.log().start_offset() {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        let parts = epoch < request.last_fetched_epoch || end_offset < request.offset;
-        Ok(parts.then_some(Diverged { epoch, end_offset }))
+        let has_diverged = epoch < request.last_fetched_epoch || end_offset < request.offset;
+        Ok(has_diverged.then_some(Diverged { epoch, end_offset }))
     }
 
-    /// The largest epoch at or below `epoch` and where it ended; (-1, -1) for one that did not begin yet. A leader that
-    /// has written nothing has an epoch too, which begins at the log end.
+    /// Returns the largest epoch at or below `epoch` and its end offset, or (-1, -1) for a future epoch. The current epoch counts
+    /// even if it has no records yet; it then starts at the log end offset.
     pub(crate) fn end_of_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        // First: what is appended meanwhile may be of an epoch that begins meanwhile.
+        // Read the log end first, because records appended afterwards may belong to a newer epoch.
         let log_end = self.log().end_offset();
         let leader_epoch = self.progress().leader_epoch;
         match self.log().last_epoch() {
@@ -148,7 +149,7 @@ impl Partition {
         }
     }
 
-    /// The first record with this timestamp or a later one, if it is before `end`.
+    /// Returns the first record with this timestamp or a later one, if it is below `end`.
     pub(crate) fn offset_for_timestamp(
         &self,
         timestamp: Timestamp,
@@ -157,18 +158,18 @@ impl Partition {
         Ok(self.read_log(|log| log.offset_for_timestamp(timestamp, end))?.map(Found::from))
     }
 
-    /// The first record with the largest timestamp, if it is before `end`.
+    /// Returns the first record with the largest timestamp, if it is below `end`.
     pub(crate) fn offset_of_max_timestamp(&self, end: Offset) -> Result<Option<Found>, ErrorCode> {
         Ok(self.read_log(|log| log.offset_of_max_timestamp(end))?.map(Found::from))
     }
 
-    /// The log start.
+    /// Returns the log start offset and its epoch.
     pub(crate) fn earliest(&self) -> Found {
         self.end_of_log(self.log().start_offset())
     }
 
-    /// The end of what a reader sees. A new leader does not know yet what is committed of the epochs before its own:
-    /// `OFFSET_NOT_AVAILABLE` to those who see no more than that.
+    /// Returns the latest offset for an isolation level. A new leader does not yet know which records of earlier epochs are
+    /// committed, so until then it returns `OFFSET_NOT_AVAILABLE` to readers that are limited to committed records.
     pub(crate) fn latest(&self, isolation: Isolation) -> (Found, Result<(), ErrorCode>) {
         let progress = self.progress();
         let is_lagging = progress.epoch_start.is_some_and(|start| start > progress.high_watermark);

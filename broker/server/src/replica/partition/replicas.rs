@@ -1,45 +1,45 @@
-//! A partition as leader of others: what their fetches say, who is in sync, where a consumer reads best.
+//! The leader side of a partition: follower fetch progress, ISR changes, and candidates for the preferred read replica.
 
 use milena_core::partition::{FollowerFetch, IsrAnswer, IsrProposal, Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, NodeId, Offset};
 
 use super::{Partition, Read, ReadRequest, now};
 
-/// Who fetches to replicate.
+/// Identifies a fetching follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FollowerId {
     pub(crate) node: NodeId,
-    /// -1 where it does not say.
+    /// -1 if the request does not include it.
     pub(crate) broker_epoch: i64,
 }
 
-/// A follower that has what a consumer wants.
+/// A follower that has the offset that a consumer requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) node: NodeId,
     pub(crate) log_end: Offset,
 }
 
-/// How many replicas are in sync; all false where others lead.
+/// The ISR status of a partition. All fields are false if this replica is not the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct InSync {
-    /// Not all.
+    /// At least one replica is not in the ISR.
     pub(crate) is_under_replicated: bool,
-    /// Fewer than `min.insync.replicas`.
+    /// The ISR is smaller than `min.insync.replicas`.
     pub(crate) is_under_min: bool,
-    /// As many as that: with one less, nothing is written.
+    /// The ISR size equals `min.insync.replicas`, so losing one more replica stops writes.
     pub(crate) is_at_min: bool,
 }
 
 impl Partition {
-    /// Becomes leader, or learns of a changed ISR. `brokers` are those of the image that are alive.
+    /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image.
     pub(crate) fn lead(&self, leadership: Leadership, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
         let mut state = self.lock();
         state.lead(leadership, brokers, now());
         self.publish(&state);
     }
 
-    /// Takes in which brokers are alive now.
+    /// Updates the set of live brokers.
     pub(crate) fn see_brokers(&self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
         let mut state = self.lock();
         if state.has_followers() {
@@ -53,8 +53,8 @@ impl Partition {
         self.config.load().leader_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Reads for a follower whose log starts at `log_start` and ends where it reads. Yields the ISR to ask the controller
-    /// for, if that makes it join.
+    /// Reads for a follower whose log spans from `log_start` to the fetch offset. If the follower can now join the ISR, also
+    /// returns the proposal to send to the controller.
     pub(crate) fn read_for_follower(
         &self,
         request: &ReadRequest,
@@ -76,26 +76,26 @@ impl Partition {
         Ok((Read { high_watermark, last_stable_offset: self.last_stable_offset(&state), ..read }, proposal))
     }
 
-    /// The ISR to ask the controller for, if followers are behind for too long.
+    /// Returns an ISR proposal for the controller if followers have lagged for too long.
     pub(crate) fn shrink_isr(&self) -> Option<IsrProposal> {
         let mut state = self.lock();
         if state.has_followers() { state.shrink(now()) } else { None }
     }
 
-    /// Takes in what became of a proposal. Yields whether to ask again.
-    pub(crate) fn on_isr_answer(&self, proposal: &IsrProposal, answer: Result<IsrAnswer, ErrorCode>) -> bool {
+    /// Applies the controller's response to an ISR proposal. Returns true if the proposal must be sent again.
+    pub(crate) fn on_isr_answer(&self, proposal: &IsrProposal, response: Result<IsrAnswer, ErrorCode>) -> bool {
         let mut state = self.lock();
         let before = state.isr().to_vec();
-        let is_again = state.on_isr_answer(proposal, answer, now());
+        let should_retry = state.on_isr_answer(proposal, response, now());
         if state.isr() != before {
             let (from, to) = (told(&before), told(state.isr()));
             tracing::info!(topic = %self.topic, partition = self.index.0, epoch = state.leader_epoch().0, from, to, "in-sync replicas changed");
         }
         self.publish(&state);
-        is_again
+        should_retry
     }
 
-    /// The in-sync followers that have the record at `offset`.
+    /// Returns the in-sync followers that have the record at `offset`.
     pub(crate) fn candidates(&self, offset: Offset) -> Vec<Candidate> {
         let state = self.lock();
         let logs =
@@ -108,7 +108,7 @@ impl Partition {
         self.lock().isr().contains(&node)
     }
 
-    /// Of a partition that this replica leads.
+    /// Returns the ISR status of a partition that this replica leads.
     pub(crate) fn in_sync(&self) -> InSync {
         let state = self.lock();
         InSync {
@@ -118,7 +118,7 @@ impl Partition {
         }
     }
 
-    /// Waits until no replica has records below `offset` any more. Yields where the logs start.
+    /// Waits until all replicas have deleted their records below `offset`. Returns the lowest log start offset.
     pub(crate) async fn deleted_below(&self, offset: Offset) -> Result<Offset, ErrorCode> {
         let mut progress = self.progress.subscribe();
         let low = |followers: Option<Offset>| {

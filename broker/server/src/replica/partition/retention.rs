@@ -1,4 +1,4 @@
-//! Deletion at the start of a partition: retention, DeleteRecords, and the files of deleted segments.
+//! Deletes records at the start of a partition (retention and DeleteRecords) and removes the files of deleted segments.
 
 use milena_protocol::{ErrorCode, Offset};
 use milena_storage::Retention;
@@ -23,7 +23,8 @@ impl Partition {
                 let producers = ReplicaProducers::new(&mut state, now);
                 self.change_log(|log| log.roll_if_expired(now, retention, high_watermark, &producers))
             };
-            // The flush keeps the producer state through a power loss. A full disk must lose segments without either step.
+            // The flush protects the producer state against a power loss. Delete segments even if the roll or flush fails, as on
+            // a full disk.
             let prepared = rolled.and_then(|()| self.flush_if_old());
             let deleted = self.change_log(|log| log.delete_old(now, retention, self.high_watermark()));
             self.publish(&self.lock());
@@ -44,10 +45,10 @@ impl Partition {
             .map(drop)
     }
 
-    /// The log start offset after the records below `wanted` are deleted. -1 stands for the high watermark.
-    pub(crate) fn plan_new_start(&self, wanted: Offset) -> Result<Offset, ErrorCode> {
+    /// Returns the log start offset that results from deleting the records below `requested`. -1 means the high watermark.
+    pub(crate) fn plan_new_start(&self, requested: Offset) -> Result<Offset, ErrorCode> {
         let config = self.config.load();
-        self.lock().plan_new_start(wanted, config.cleanup_compact && !config.cleanup_delete)
+        self.lock().plan_new_start(requested, config.cleanup_compact && !config.cleanup_delete)
     }
 
     /// Moves the log start offset up to `offset`, deletes the segments below, and returns the log start offset.
@@ -61,7 +62,8 @@ impl Partition {
             if !unsynced.is_empty()
                 && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset))
             {
-                // The snapshot of the new first segment replaces the deleted batches. A full disk goes on without it.
+                // Flush the producer snapshot of the new first segment, which replaces the deleted batches. On a full disk,
+                // continue without it.
                 self.flush().ok();
             }
             let moved = self.change_log(|log| log.advance_start(offset));

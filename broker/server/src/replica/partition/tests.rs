@@ -1,4 +1,4 @@
-//! A partition over a disk that can lose, tear and refuse writes.
+//! Tests of a partition on a disk that can lose, partially apply and reject writes.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ use crate::metrics::StorageMetrics;
 mod disk;
 mod replication;
 
-/// Nobody asks a coordinator.
+/// Transaction options that skip the verification with the coordinator.
 pub(crate) const UNCHECKED: TransactionTerms =
     TransactionTerms { guard: None, is_unchecked: true, begins_at_zero: false };
 const ACKS_ALL: ProduceTerms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
@@ -176,7 +176,7 @@ async fn waiting_producers_learn_of_a_lost_leadership() {
     assert_eq!(produce(&partition, 1, &["b"]), Err(ErrorCode::NotLeaderOrFollower));
 }
 
-/// One record of producer 8, as the leader of `epoch` has it at `offset`.
+/// Builds a fetch result with one record of producer 8 at `offset` in `epoch`.
 fn mk_fetched(offset: i64, epoch: i32, value: &str) -> Fetched {
     let batch = BatchBuilder::default().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(epoch));
     let mut batch = batch.producer(ProducerId(8), ProducerEpoch(0), i32::try_from(offset).unwrap());
@@ -208,7 +208,7 @@ fn follower_fills_from_a_leader_whose_log_starts_inside_a_batch() {
     assert_eq!(partition.append_fetched(mk_fetched(2, 2, "b"), epoch).unwrap().log_end, Offset(3));
 }
 
-/// Leads two replicas in epoch 1, and waits for the follower to have a record.
+/// Becomes the leader of two replicas in epoch 1 and appends a record. Returns the future that waits for its replication.
 fn wait_in_epoch_1() -> (Arc<Partition>, BoxFuture<'static, Result<(), ErrorCode>>) {
     let partition = mk_partition(&MemDisk::new(), |_| {});
     lead(&partition, 1, &[1, 2]);
@@ -320,7 +320,7 @@ fn epochs_end_where_the_next_one_begins_written_to_or_not() {
     assert_eq!([end(4), end(5), end(6), end(7)], [(4, 3), (4, 3), (6, 3), (-1, -1)]);
 }
 
-/// A record of a transaction, or the marker of its end.
+/// Builds a batch with a transactional record, or with the end marker if `end` is set.
 fn of_transaction(producer: i64, end: Option<ControlRecordType>) -> RecordBatch {
     let sequence = if end.is_some() { -1 } else { 0 };
     let mut batch =
@@ -355,7 +355,7 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
     ] {
         written.append(&of_transaction(producer, end), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     }
-    let seen = |partition: &Partition, committed_only: bool| {
+    let read_state = |partition: &Partition, committed_only: bool| {
         let request = ReadRequest {
             offset: Offset(0),
             current_leader_epoch: LeaderEpoch::NONE,
@@ -372,23 +372,23 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
     let aborted = vec![(ProducerId(2), Offset(1))];
     let crashed = mk_partition(&disk.crash(Survival::All), |_| {});
     assert_eq!(
-        seen(&crashed, true),
+        read_state(&crashed, true),
         (2, 2, aborted.clone()),
-        "the third is open, and the fourth is behind it"
+        "the third transaction is open, and the fourth starts after it"
     );
-    assert_eq!(seen(&crashed, false), (7, 2, vec![]));
+    assert_eq!(read_state(&crashed, false), (7, 2, vec![]));
     assert_eq!(crashed.latest(Isolation::Committed).0.offset, Offset(2));
     crashed.close().unwrap();
     let disk = disk.crash(Survival::All);
     let stopped = mk_partition(&disk, |_| {});
     stopped.close().unwrap();
     let stopped = open(&disk, |_| {}, Opening { clean: true, ..Opening::default() });
-    assert_eq!(seen(&stopped, true), (2, 2, aborted), "as the snapshot has it");
+    assert_eq!(read_state(&stopped, true), (2, 2, aborted), "restored from the snapshot");
     let abort = of_transaction(3, Some(ControlRecordType::Abort));
     stopped.append(&abort, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     let ended = mk_partition(&disk.crash(Survival::All), |_| {});
     let all = [(2, 1), (3, 2), (4, 5)].map(|(producer, offset)| (ProducerId(producer), Offset(offset)));
-    assert_eq!(seen(&ended, true), (8, 8, all.to_vec()));
+    assert_eq!(read_state(&ended, true), (8, 8, all.to_vec()));
 }
 
 #[test]
@@ -402,8 +402,8 @@ fn transaction_whose_marker_is_not_committed_stays_unstable_after_a_stop() {
     written.close().unwrap();
     for (committed, stable) in [(1, 0), (2, 2)] {
         let opening = Opening { clean: true, ..Opening::default() };
-        let opened = open_unled(&disk, |_| {}, opening, Some(Offset(committed)));
-        assert_eq!(opened.progress().last_stable_offset, Offset(stable));
+        let reopened = open_unled(&disk, |_| {}, opening, Some(Offset(committed)));
+        assert_eq!(reopened.progress().last_stable_offset, Offset(stable));
     }
 }
 
@@ -437,17 +437,17 @@ fn aborts_that_a_loss_of_power_took_from_their_index_are_found_again() {
         }
     }
     let log = written.log();
-    let (folder, expected) =
+    let (path, expected) =
         (log.folder().to_owned(), log.aborted_transactions(Offset(0), Offset(8)).unwrap());
     assert_eq!(expected.len(), 4);
     let crashed = disk.crash(Survival::All);
-    let indexes = crashed.list(&folder).unwrap().into_iter().filter(|it| it.name.ends_with(".txnindex"));
+    let indexes = crashed.list(&path).unwrap().into_iter().filter(|it| it.name.ends_with(".txnindex"));
     for index in indexes {
-        let index = crashed.open(&folder.join(index.name), Open::Existing).unwrap();
+        let index = crashed.open(&path.join(index.name), Open::Existing).unwrap();
         index.write_all_at(&[&[0; 34]], 0).unwrap();
     }
-    let opened = mk_partition(&crashed, |_| {});
-    assert_eq!(opened.log().aborted_transactions(Offset(0), Offset(8)).unwrap(), expected);
+    let reopened = mk_partition(&crashed, |_| {});
+    assert_eq!(reopened.log().aborted_transactions(Offset(0), Offset(8)).unwrap(), expected);
 }
 
 #[test]

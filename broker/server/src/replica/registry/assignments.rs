@@ -1,6 +1,6 @@
-//! Where logs are, told to the active controller: the AssignReplicasToDirs exchange of this broker (KIP-858).
+//! Reports the directories of this broker's logs to the active controller with AssignReplicasToDirs (KIP-858).
 //!
-//! What was not taken is told again. Who is no replica any more has nothing to tell.
+//! Rejected assignments are retried. An assignment is dropped if this broker is no longer a replica of the partition.
 //!
 //! Source: `AssignmentsManager` of Apache Kafka.
 
@@ -17,15 +17,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::rpc::update_queue::{Exchange, Key, Pace};
 
-/// Apache Kafka's controller takes no more partitions in one request.
+/// Apache Kafka's controller accepts at most this many partitions in one request.
 const PACE: Pace = Pace { partitions_max: 2_250, pause: Duration::from_millis(200) };
 
-/// The directories that wait; clones share them.
+/// Pending directory assignments. Clones share the queue.
 #[derive(Clone, Default)]
 pub(crate) struct Assignments(Exchange<Uuid>);
 
 impl Assignments {
-    /// Tells the controller, in the background, that the log is in the directory `id`.
+    /// Queues a report to the controller that the log is in the directory `id`.
     pub(super) fn submit(&self, key: Key, id: Uuid) {
         self.0.submit(key, id);
     }
@@ -40,29 +40,29 @@ impl Assignments {
         std::mem::take(&mut self.0.waiting())
     }
 
-    /// Tells the controller by `ask`, until `stop`. `broker` is this one and the epoch of its registration.
+    /// Sends the queued assignments with `send` until `stop` is cancelled. `broker` returns this broker's id and epoch.
     pub(crate) async fn run<F>(
         self,
-        ask: impl Fn(AssignReplicasToDirsRequest) -> F,
+        send: impl Fn(AssignReplicasToDirsRequest) -> F,
         broker: impl Fn() -> (NodeId, i64),
         stop: CancellationToken,
     ) where
         F: Future<Output = Result<AssignReplicasToDirsResponse, ClientError>>,
     {
-        let tell = |told| {
-            let asked = ask(request(broker(), &told));
-            async { refused(told, asked.await) }
+        let send_batch = |assigned| {
+            let pending = send(request(broker(), &assigned));
+            async { refused(assigned, pending.await) }
         };
-        self.0.run(PACE, tell, &stop).await;
+        self.0.run(PACE, send_batch, &stop).await;
     }
 }
 
 fn request(
     (NodeId(broker_id), broker_epoch): (NodeId, i64),
-    told: &BTreeMap<Key, Uuid>,
+    assigned: &BTreeMap<Key, Uuid>,
 ) -> AssignReplicasToDirsRequest {
     let mut directories = BTreeMap::<Uuid, Vec<RequestTopicData>>::new();
-    for ((TopicId(topic_id), PartitionIndex(partition_index)), id) in told {
+    for ((TopicId(topic_id), PartitionIndex(partition_index)), id) in assigned {
         let topics = directories.entry(*id).or_default();
         let partition = RequestPartitionData { partition_index: *partition_index };
         match topics.last_mut() {
@@ -78,21 +78,21 @@ fn request(
     }
 }
 
-/// What is to be told again: what was not answered, and what was refused for a reason that may pass.
+/// Returns the assignments to retry: those without a response and those rejected with a retriable error.
 fn refused(
-    mut told: BTreeMap<Key, Uuid>,
-    answer: Result<AssignReplicasToDirsResponse, ClientError>,
+    mut assigned: BTreeMap<Key, Uuid>,
+    result: Result<AssignReplicasToDirsResponse, ClientError>,
 ) -> BTreeMap<Key, Uuid> {
-    let response = match answer {
+    let response = match result {
         Ok(response) if response.error_code == ErrorCode::None.code() => response,
         Ok(response) => {
             let code = ErrorCode::from(response.error_code);
-            tracing::warn!(%code, "the controller refused the directories of logs, telling it again");
-            return told;
+            tracing::warn!(%code, "the controller rejected log directory assignments; retrying");
+            return assigned;
         }
         Err(error) => {
-            tracing::warn!(%error, "no controller took the directories of logs, telling it again");
-            return told;
+            tracing::warn!(%error, "cannot send log directory assignments to the controller; retrying");
+            return assigned;
         }
     };
     for topic in response.directories.into_iter().flat_map(|directory| directory.topics) {
@@ -106,11 +106,11 @@ fn refused(
                     | ErrorCode::UnknownTopicOrPartition
             );
             if is_settled {
-                told.remove(&(TopicId(topic.topic_id), PartitionIndex(partition.partition_index)));
+                assigned.remove(&(TopicId(topic.topic_id), PartitionIndex(partition.partition_index)));
             }
         }
     }
-    told
+    assigned
 }
 
 #[cfg(test)]

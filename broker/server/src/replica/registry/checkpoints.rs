@@ -1,11 +1,11 @@
 //! The checkpoint files of a log directory: recovery points, log start offsets, high watermarks and cleaner offsets.
 //!
-//! A line names its partition but not the topic id, so it must never outlive the records that it describes. Before a log is
-//! created, moved into the directory or truncated, its lines are removed or lowered, and the files are written. If that
-//! fails, the log does not change.
+//! A line identifies its partition by name, without the topic id, so it must never outlive the records that it describes. Before
+//! a log is created, moved into the directory or truncated, its lines are removed or lowered and the files are written. If that
+//! write fails, the log is not changed.
 //!
-//! The directory keeps all lines in memory. Those of a log that is offline or missing stay as they are. Nothing is written to
-//! a directory that failed.
+//! The directory keeps all lines in memory. The lines of an offline or missing log are left unchanged. Nothing is written to a
+//! failed directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,7 +30,7 @@ impl File {
     pub(super) const ALL: [Self; 4] =
         [Self::RecoveryPoints, Self::StartOffsets, Self::HighWatermarks, Self::CleanerOffsets];
 
-    /// -1 stands for no line.
+    /// Returns the partition's current offset for this file. -1 means that no line is written.
     fn offset(self, partition: &Partition) -> Offset {
         match self {
             Self::RecoveryPoints => partition.recovery_point(),
@@ -40,22 +40,23 @@ impl File {
         }
     }
 
-    /// `None` if the absence of the file has a meaning, and it is absent or damaged.
-    fn read(self, disk: &dyn Disk, folder: &Path) -> Result<Option<Offsets>, StorageError> {
+    /// Reads the file. Returns `None` if the recovery point file or the high watermark file is missing or corrupt, because
+    /// callers must detect that.
+    fn read(self, disk: &dyn Disk, dir_path: &Path) -> Result<Option<Offsets>, StorageError> {
         match self {
-            Self::RecoveryPoints => dir::read_recovery_points(disk, folder),
-            Self::StartOffsets => dir::read_start_offsets(disk, folder).map(Some),
-            Self::HighWatermarks => dir::read_high_watermarks(disk, folder),
-            Self::CleanerOffsets => dir::read_cleaner_offsets(disk, folder).map(Some),
+            Self::RecoveryPoints => dir::read_recovery_points(disk, dir_path),
+            Self::StartOffsets => dir::read_start_offsets(disk, dir_path).map(Some),
+            Self::HighWatermarks => dir::read_high_watermarks(disk, dir_path),
+            Self::CleanerOffsets => dir::read_cleaner_offsets(disk, dir_path).map(Some),
         }
     }
 
-    fn write(self, disk: &dyn Disk, folder: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+    fn write(self, disk: &dyn Disk, dir_path: &Path, offsets: &Offsets) -> Result<(), StorageError> {
         match self {
-            Self::RecoveryPoints => dir::write_recovery_points(disk, folder, offsets),
-            Self::StartOffsets => dir::write_start_offsets(disk, folder, offsets),
-            Self::HighWatermarks => dir::write_high_watermarks(disk, folder, offsets),
-            Self::CleanerOffsets => dir::write_cleaner_offsets(disk, folder, offsets),
+            Self::RecoveryPoints => dir::write_recovery_points(disk, dir_path, offsets),
+            Self::StartOffsets => dir::write_start_offsets(disk, dir_path, offsets),
+            Self::HighWatermarks => dir::write_high_watermarks(disk, dir_path, offsets),
+            Self::CleanerOffsets => dir::write_cleaner_offsets(disk, dir_path, offsets),
         }
     }
 }
@@ -64,7 +65,7 @@ impl File {
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
     lines: BTreeMap<PartitionKey, [Offset; 4]>,
-    /// The file was absent or damaged at the start.
+    /// True if the file was missing or corrupt at startup.
     was_absent: [bool; 4],
     /// The file differs from `lines`.
     is_stale: [bool; 4],
@@ -73,10 +74,10 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Self, StorageError> {
+    pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<Self, StorageError> {
         let mut checkpoints = Self::default();
         for file in File::ALL {
-            let offsets = file.read(disk, folder)?;
+            let offsets = file.read(disk, dir_path)?;
             checkpoints.was_absent[file as usize] = offsets.is_none();
             offsets.iter().flatten().for_each(|(key, offset)| checkpoints.set(file, key, *offset));
         }
@@ -108,7 +109,7 @@ impl Checkpoints {
         self.is_stale[file as usize] = true;
     }
 
-    /// Sets the lines of `files` to the present offsets of a partition.
+    /// Sets the lines of `files` to the current offsets of a partition.
     pub(super) fn update(&mut self, files: &[File], partition: &Partition) {
         files.iter().for_each(|file| self.set(*file, &partition.key, file.offset(partition)));
     }
@@ -136,7 +137,8 @@ impl LogDir {
         self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the stale ones of `files`. A file that cannot be written stays stale, and the directory learns of the error.
+    /// Writes those of `files` that are stale. If a write fails, the file stays stale and the error is reported to the
+    /// directory's health.
     pub(super) fn write_checkpoints(&self, disk: &dyn Disk, files: &[File]) -> Result<(), StorageError> {
         if !self.is_online() {
             return Err(StorageError::Closed { path: self.folder.clone() });
@@ -158,7 +160,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Writes the files if lines of this partition were lowered or removed. One call serves all such partitions.
+    /// Writes the files if lines of this partition were lowered or removed. One write covers all such partitions.
     pub(super) fn write_lowered(&self, disk: &dyn Disk, key: &PartitionKey) -> Result<(), StorageError> {
         let is_lowered = self.checkpoints().lowered.contains(key);
         if is_lowered { self.write_checkpoints(disk, &File::ALL) } else { Ok(()) }
@@ -166,10 +168,10 @@ impl LogDir {
 }
 
 impl Partitions {
-    /// Moves recovery points that fell far behind, and writes all of them.
+    /// Advances recovery points that are far behind, then writes the recovery point files.
     pub(super) fn write_recovery_points(&self) -> Result<(), StorageError> {
         for partition in self.all() {
-            // After a failure the recovery point stays where it was.
+            // After a failure, the recovery point is unchanged.
             partition.checkpoint_if_far().ok();
         }
         self.write_checkpoint(File::RecoveryPoints)
@@ -188,7 +190,7 @@ impl Partitions {
         self.0.write_checkpoints(&self.0.hosted.load(), &[file])
     }
 
-    /// Writes one file of the directory of a partition with the present offsets.
+    /// Writes one checkpoint file in the partition's log directory, with the current offsets.
     pub(super) fn write_checkpoint_for(&self, partition: &Partition, file: File) -> Result<(), StorageError> {
         let _changes = self.0.lock_changes();
         self.0.write_checkpoints_in(&partition.dir(), &self.0.hosted.load(), &[file])
@@ -196,7 +198,7 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Writes `files` of every directory with the present offsets. The caller holds the lock of changes.
+    /// Writes `files` in every directory, with the current offsets. The caller must hold the `changes` lock.
     pub(super) fn write_checkpoints(&self, hosted: &Hosted, files: &[File]) -> Result<(), StorageError> {
         let written: Vec<_> =
             self.dirs.online().map(|dir| self.write_checkpoints_in(dir, hosted, files)).collect();

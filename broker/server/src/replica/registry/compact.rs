@@ -1,7 +1,7 @@
-//! The log cleaner: `log.cleaner.threads` threads that clean the dirtiest compacted log, one at a time each.
+//! The log cleaner: `log.cleaner.threads` threads, each of which repeatedly compacts the dirtiest log.
 //!
-//! A log whose batches cannot be cleaned is skipped until it is opened again. Where cleaning ended is noted in
-//! `cleaner-offset-checkpoint`; a crash before that repeats a cleaning, which changes nothing.
+//! A log that cannot be cleaned is skipped until it is reopened. The end offset of each cleaning is stored in
+//! `cleaner-offset-checkpoint`. A crash before that write repeats the cleaning, which is harmless.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,11 +16,11 @@ use super::{Partitions, maintain::millis};
 use crate::replica::partition::{Compacted, Failure, Partition, TableLimits, now};
 use crate::runtime::task;
 
-/// The longest pause at a time, after which a throttled cleaning looks whether it is to stop.
+/// Maximum length of one throttle sleep. After each sleep, the cleaner checks whether it must stop.
 const NAP_MAX: Duration = Duration::from_millis(100);
 
 impl Partitions {
-    /// Starts the cleaner threads, which end with `stop`.
+    /// Starts the cleaner threads. They run until `stop` is cancelled.
     pub(super) fn compact_in_background(&self, tasks: &TaskTracker, stop: &CancellationToken) {
         if !self.0.properties.boolean(&log::LOG_CLEANER_ENABLE) {
             return;
@@ -30,8 +30,8 @@ impl Partitions {
             let (partitions, stop) = (self.clone(), stop.clone());
             let clean = async move {
                 while !stop.is_cancelled() {
-                    let (turn, stopped) = (partitions.clone(), stop.clone());
-                    let clean = move || turn.compact_dirtiest(threads, &stopped);
+                    let (worker, stopped) = (partitions.clone(), stop.clone());
+                    let clean = move || worker.compact_dirtiest(threads, &stopped);
                     let done = task::spawn_blocking(task::noted("log cleaner", clean));
                     if done.await.unwrap_or(false) {
                         continue;
@@ -47,7 +47,7 @@ impl Partitions {
         }
     }
 
-    /// Cleans the log that needs it most. Returns false if none does or the cleaning failed, so that the caller pauses.
+    /// Cleans the dirtiest log. Returns false if no log needs cleaning or the cleaning failed, so that the caller pauses.
     pub(super) fn compact_dirtiest(&self, threads: u32, stop: &CancellationToken) -> bool {
         let may_grow = |partition: &Arc<Partition>| partition.dir().health.check_write().is_ok();
         let Some((partition, plan)) = dirtiest(self.all().into_iter().filter(may_grow).filter_map(planned))
@@ -55,7 +55,7 @@ impl Partitions {
             return false;
         };
         // Another thread may have been faster.
-        let Some(_claim) = partition.claim() else { return true };
+        let Some(_cleaner_guard) = partition.claim() else { return true };
         let properties = self.0.live.current();
         let limits = TableLimits {
             bytes_max: u64::try_from(properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0)
@@ -94,7 +94,7 @@ impl Partitions {
             }
             Ok(Some(_)) => {
                 partition.give_up_cleaning();
-                tracing::error!(%topic, partition = index, from, "not compacted any more: log.cleaner.dedupe.buffer.size has no room for the keys of one batch");
+                tracing::error!(%topic, partition = index, from, "disabling compaction of this log: log.cleaner.dedupe.buffer.size is too small for the keys of one batch");
             }
             Ok(None) => {}
             Err(Failure::Undone | Failure::Closed) => return false,
@@ -103,12 +103,12 @@ impl Partitions {
     }
 }
 
-/// A partition with its plan, if there is anything to clean.
+/// Returns the partition with its cleaning plan, if it needs cleaning.
 fn planned(partition: Arc<Partition>) -> Option<(Arc<Partition>, CleaningPlan)> {
     partition.plan_cleaning(now()).ok()?.map(|plan| (partition, plan))
 }
 
-/// Keeps to `log.cleaner.io.max.bytes.per.second`.
+/// Enforces `log.cleaner.io.max.bytes.per.second`.
 struct Throttle {
     started: Instant,
     bytes: f64,
@@ -116,7 +116,7 @@ struct Throttle {
 }
 
 impl Throttle {
-    /// Waits until `bytes` may be read. False when everything is to stop.
+    /// Waits until `bytes` may be read. Returns false if `stop` is cancelled.
     fn spend(&mut self, bytes: u64, stop: &CancellationToken) -> bool {
         self.bytes += bytes as f64;
         let due = Duration::try_from_secs_f64(self.bytes / self.bytes_per_second).unwrap_or(Duration::MAX);

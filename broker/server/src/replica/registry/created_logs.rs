@@ -1,8 +1,8 @@
-//! `.milena_made`: the logs that a directory got since its `replication-offset-checkpoint` was written; the topic's id and the
-//! partition's index, a line each.
+//! The `.milena_made` file lists the logs created in a directory since its `replication-offset-checkpoint` was last written. Each
+//! line has a topic id and a partition index.
 //!
-//! A log that neither of the two files lists was never made: the broker was killed before it came to that. The lines are not
-//! synced: a killed process leaves them to the next one, and after the end of the machine they do not count.
+//! A log that is in neither of the two files was never created, because the broker was killed first. The lines are not synced:
+//! they survive a killed process, and they are ignored after a machine crash.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,13 +16,13 @@ use crate::rpc::update_queue::Key;
 
 const NAME: &str = ".milena_made";
 
-/// The file, once a line was written, and its length.
+/// The open file and its length, once a line has been written.
 #[derive(Debug, Default)]
 pub(super) struct Made(Mutex<Option<(Arc<dyn DiskFile>, u64)>>);
 
-/// The logs that the last run left in the file.
-pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<BTreeSet<Key>, StorageError> {
-    let path = folder.join(NAME);
+/// Returns the logs that the previous run listed in the file.
+pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, StorageError> {
+    let path = dir_path.join(NAME);
     let contents = match disk.read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|source| StorageError::Io { action: "read", path, source })?,
@@ -40,8 +40,8 @@ impl Made {
     }
 
     /// Adds a log that neither file lists.
-    pub(super) fn add(&self, disk: &dyn Disk, folder: &Path, log: Key) -> Result<(), StorageError> {
-        let path = folder.join(NAME);
+    pub(super) fn add(&self, disk: &dyn Disk, dir_path: &Path, log: Key) -> Result<(), StorageError> {
+        let path = dir_path.join(NAME);
         let written = self.write(disk, &path, log);
         written.map_err(|source| StorageError::Io { action: "write", path, source })
     }
@@ -52,7 +52,7 @@ impl Made {
             Some(opened) => opened,
             None => {
                 let file = disk.open(path, Open::Create)?;
-                // The end of the machine may have torn the last line.
+                // A machine crash may have left a partial last line.
                 let end = file.len()?;
                 file.write_all_at(&[b"\n"], end)?;
                 (file, end + 1)
@@ -64,11 +64,11 @@ impl Made {
         Ok(())
     }
 
-    /// Removes the file: `replication-offset-checkpoint` lists every log.
-    pub(super) fn clear(&self, disk: &dyn Disk, folder: &Path) {
+    /// Removes the file. Call it once `replication-offset-checkpoint` lists every log.
+    pub(super) fn clear(&self, disk: &dyn Disk, dir_path: &Path) {
         let mut opened = self.file();
         *opened = None;
-        // The lines of a file that stays are true.
-        let _ = disk.remove_file(&folder.join(NAME));
+        // A failed removal is harmless, because the lines are still correct.
+        let _ = disk.remove_file(&dir_path.join(NAME));
     }
 }

@@ -1,7 +1,7 @@
 //! Deletion of the records at the start of logs, and of whole logs.
 //!
-//! The directory of a deleted log is renamed at once and removed after `file.delete.delay.ms`. Both steps are repeated until
-//! they succeed. A repeated rename checks the topic id first, because the name may belong to another log by then.
+//! The directory of a deleted log is renamed immediately and removed after `file.delete.delay.ms`. Both steps are retried until
+//! they succeed. A retried rename checks the topic id first, because the name may belong to another log by then.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,10 +14,10 @@ use super::checkpoints::File;
 use super::{Inner, Partitions};
 use crate::replica::partition::{Partition, now};
 
-/// The pause before a failed removal is repeated.
+/// The pause before a failed removal is retried.
 const RETRY_MS: i64 = 10_000;
 
-/// The deleted logs that are still on the disk. The next start finds them by their names.
+/// The deleted logs that are still on disk. After a restart, they are recognized by their directory names.
 #[derive(Debug, Default)]
 pub(super) struct Condemned {
     /// Renamed directories, and the time at which each may be removed.
@@ -33,17 +33,17 @@ struct Unrenamed {
 }
 
 impl Condemned {
-    pub(super) fn add(&self, folder: PathBuf, delay_ms: i64) {
-        lock(&self.renamed).push((Timestamp(now().0.saturating_add(delay_ms)), folder));
+    pub(super) fn add(&self, path: PathBuf, delay_ms: i64) {
+        lock(&self.renamed).push((Timestamp(now().0.saturating_add(delay_ms)), path));
     }
 
-    /// Adds a log that still has the name of its partition.
+    /// Adds a deleted log whose directory has not been renamed yet.
     pub(super) fn add_unrenamed(&self, log_dir: &Path, key: PartitionKey, topic_id: TopicId) {
         lock(&self.unrenamed).push(Unrenamed { log_dir: log_dir.to_owned(), key, topic_id });
     }
 }
 
-/// Where a partition's log is to start.
+/// A planned new log start offset of a partition.
 #[derive(Clone)]
 pub(crate) struct NewStart {
     pub(crate) partition: Arc<Partition>,
@@ -58,11 +58,11 @@ impl Partitions {
             self.0.rename_deleted(&self.0.hosted.load().image);
         }
         let due: Vec<_> = lock(&self.0.condemned.renamed).extract_if(.., |(due, _)| *due <= now()).collect();
-        for (_, folder) in due {
-            match self.0.disk.remove_dir_all(&folder) {
+        for (_, path) in due {
+            match self.0.disk.remove_dir_all(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    tracing::warn!(folder = %folder.display(), %error, "cannot remove deleted log; retrying later");
-                    self.0.condemned.add(folder, RETRY_MS);
+                    tracing::warn!(path = %path.display(), %error, "cannot remove deleted log; retrying later");
+                    self.0.condemned.add(path, RETRY_MS);
                 }
                 _ => {}
             }
@@ -96,11 +96,12 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Deletes the logs of partitions that are no longer on this broker. The caller holds the lock of changes.
+    /// Deletes the logs of partitions that are no longer on this broker. The caller must hold the `changes` lock.
     pub(super) fn delete(&self, removed: &[Arc<Partition>]) {
         removed.iter().for_each(|partition| partition.dir().checkpoints().remove(&partition.key));
         for dir in self.dirs.online().filter(|dir| removed.iter().any(|partition| partition.is_in(dir))) {
-            // A full disk needs the space of the logs first. No log gets one of their names while the lines remain.
+            // Ignore errors: a full disk needs the deletion to free space first. The names are not reused while their lines
+            // remain.
             dir.write_checkpoints(&*self.disk, &File::ALL).ok();
         }
         for partition in removed {
@@ -108,20 +109,20 @@ impl Inner {
             let dir = partition.dir();
             dir.loses_log();
             let renamed = dir.folder.join(partition.key.deleted_folder(Uuid::new_v4()));
-            match partition.retire(|folder| self.disk.rename(folder, &renamed)) {
+            match partition.retire(|path| self.disk.rename(path, &renamed)) {
                 Ok(()) => self.condemned.add(renamed, partition.file_delete_delay_ms()),
                 Err(error) => {
-                    tracing::error!(folder = %renamed.display(), %error, "cannot rename deleted log; retrying");
+                    tracing::error!(path = %renamed.display(), %error, "cannot rename deleted log; retrying");
                     self.condemned.add_unrenamed(&dir.folder, partition.key.clone(), partition.topic_id);
                 }
             }
         }
     }
 
-    /// Renames the deleted logs that still have their names. The caller holds the lock of changes.
+    /// Retries renaming the directories of deleted logs. The caller must hold the `changes` lock.
     pub(super) fn rename_deleted(&self, image: &MetadataImage) {
         let is_online = |log: &Unrenamed| self.dirs.online().any(|dir| dir.folder == log.log_dir);
-        // A replica that was assigned to this broker again has taken the log back.
+        // If the replica was assigned to this broker again, it has reused the log.
         let is_deleted = |log: &Unrenamed| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
         // A log of that name that is being opened can replace the directory at any moment.
         let must_retry = |log: &Unrenamed| self.is_opening(&log.key) || self.rename_if_same(log).is_err();

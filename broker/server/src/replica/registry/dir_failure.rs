@@ -1,9 +1,9 @@
-//! A log directory that fails while others go on (KIP-112, KIP-858).
+//! Handles the failure of one log directory while the others keep working (KIP-112, KIP-858).
 //!
-//! Its logs are given up: who waits for them is told KAFKA_STORAGE_ERROR, and so is who asks for them, until the controller
-//! has elected other leaders. The controller is told by heartbeats; it takes the directory off the registration, which
-//! must be seen within `log.dir.failure.timeout.ms`, or the process ends. What the directory holds is looked into by the
-//! next start.
+//! The directory's logs are taken offline. Waiting and new requests for them get KAFKA_STORAGE_ERROR until the controller has
+//! elected other leaders. Heartbeats report the failure to the controller, which removes the directory from the broker's
+//! registration. If that does not happen within `log.dir.failure.timeout.ms`, the process exits. The directory is examined again
+//! at the next startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::quorum::QuorumHandle;
 use crate::runtime::task;
 
 impl Partitions {
-    /// Resolves with the reason when this process cannot go on with the directories that are left; gives up the others.
-    /// May be called again.
+    /// Takes failed directories offline. Returns an error when the process cannot continue with the remaining directories. May be
+    /// called more than once.
     pub(crate) async fn watch_dirs(&self, lifecycle: &Lifecycle, quorum: &QuorumHandle) -> anyhow::Error {
         let watched = self.dirs().iter().filter(|dir| dir.was_online).cloned();
         let watch = |dir: Arc<LogDir>| async move {
@@ -34,7 +34,7 @@ impl Partitions {
         };
         let error = tokio::select! {
             error = first_error(watched.map(watch)) => error,
-            reason = self.0.dirs.failed() => anyhow!("no log directory is left to go on with: {reason}"),
+            reason = self.0.dirs.failed() => anyhow!("cannot continue with the remaining log directories: {reason}"),
         };
         let partitions = self.clone();
         crate::runtime::task::spawn_blocking(move || partitions.0.dirs.unmark_failed(&*partitions.0.disk))
@@ -58,11 +58,11 @@ impl Partitions {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         match tokio::time::timeout(timeout, known).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(anyhow!("no controller took in that {} failed", dir.folder.display())),
+            Err(_) => Err(anyhow!("the controller did not acknowledge the failure of {} in time", dir.folder.display())),
         }
     }
 
-    /// Takes out the logs of a directory.
+    /// Takes all logs of a directory offline.
     pub(super) fn give_up(&self, dir: &LogDir) {
         self.0.dirs.unmark_failed(&*self.0.disk);
         let mut lost = 0;
@@ -77,12 +77,12 @@ impl Partitions {
             }
         });
         if lost > 0 {
-            tracing::error!(folder = %dir.folder.display(), lost, "logs of a failed directory are given up");
+            tracing::error!(path = %dir.folder.display(), lost, "took the logs of a failed directory offline");
         }
     }
 }
 
-/// Resolves with the first error, whatever becomes of the others; never without one.
+/// Returns the first error of any future, without waiting for the others. Never completes if none fails.
 async fn first_error(all: impl Iterator<Item = impl Future<Output = anyhow::Result<()>>>) -> anyhow::Error {
     let mut all: FuturesUnordered<_> = all.collect();
     while let Some(ended) = all.next().await {
@@ -102,10 +102,10 @@ mod tests {
 
     #[test]
     fn directory_that_nobody_takes_in_is_an_error_while_others_are_sound() {
-        let untold = || ready(Err(anyhow!("untold"))).boxed();
-        let error = first_error([pending().boxed(), ready(Ok(())).boxed(), untold()].into_iter());
+        let unacknowledged = || ready(Err(anyhow!("untold"))).boxed();
+        let error = first_error([pending().boxed(), ready(Ok(())).boxed(), unacknowledged()].into_iter());
         assert_eq!(error.now_or_never().map(|error| error.to_string()), Some("untold".to_owned()));
-        let sound = first_error([pending().boxed(), ready(Ok(())).boxed()].into_iter());
-        assert!(sound.now_or_never().is_none());
+        let healthy = first_error([pending().boxed(), ready(Ok(())).boxed()].into_iter());
+        assert!(healthy.now_or_never().is_none());
     }
 }

@@ -1,14 +1,14 @@
-//! Whether a log directory can be used, and why not.
+//! The health state of a log directory.
 //!
-//! | state | cause | produce | fetch, retention | ends |
+//! | state | cause | produce | fetch, retention | state ends |
 //! |---|---|---|---|---|
 //! | online | | yes | yes | |
-//! | full | a write that found no room | KAFKA_STORAGE_ERROR | yes | by itself, when a probe finds room |
-//! | failed | a sync that failed; any other error of the disk | KAFKA_STORAGE_ERROR | KAFKA_STORAGE_ERROR | with the process |
+//! | full | a write failed for lack of space | KAFKA_STORAGE_ERROR | yes | automatically, when a probe finds free space |
+//! | failed | a failed sync or any other disk error | KAFKA_STORAGE_ERROR | KAFKA_STORAGE_ERROR | when the process restarts |
 //!
-//! A write that found no room left the log as it was, so nothing has to be read again when there is room. After a failed
-//! sync nobody knows what the disk holds, and a second sync proves nothing: the kernel reports a failed write
-//! once. The logs of a failed directory are given up ([`super::dir_failure`]).
+//! A write that fails for lack of space leaves the log unchanged, so no recovery is needed once space is free. After a failed
+//! sync, the contents of the disk are unknown. A second, successful sync proves nothing, because the kernel reports a failed
+//! write only once. The logs of a failed directory are taken offline ([`super::dir_failure`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,10 +23,10 @@ use crate::metrics::StorageMetrics;
 
 /// The file that a probe writes and removes.
 const PROBE_FILE: &str = ".milena_probe";
-/// Room that a probe asks for: that of the largest batch by default.
+/// Size of the probe file. It matches the default maximum batch size.
 const PROBE_BYTES: usize = 1 << 20;
 
-/// Errors that speak of the disk or its file system.
+/// Errors that indicate a failure of the disk or its file system.
 const DISK_ERRORS: [Errno; 9] = [
     Errno::IO,
     Errno::ROFS,
@@ -39,7 +39,7 @@ const DISK_ERRORS: [Errno; 9] = [
     Errno::NOMEDIUM,
 ];
 
-/// What is known of a directory.
+/// Tracks whether a log directory is online, full or failed.
 #[derive(Debug)]
 pub(crate) struct DirHealth {
     folder: PathBuf,
@@ -56,12 +56,12 @@ enum State {
 }
 
 impl DirHealth {
-    pub(crate) fn new(folder: &Path, metrics: StorageMetrics) -> Self {
+    pub(crate) fn new(path: &Path, metrics: StorageMetrics) -> Self {
         let state = watch::Sender::new(State::Online);
-        Self { folder: folder.to_owned(), state, has_failed_probe: AtomicBool::new(false), metrics }
+        Self { folder: path.to_owned(), state, has_failed_probe: AtomicBool::new(false), metrics }
     }
 
-    /// Whether logs may be read.
+    /// Fails if logs in the directory cannot be read.
     pub(crate) fn check_read(&self) -> Result<(), ErrorCode> {
         match *self.state.borrow() {
             State::Failed(_) => Err(ErrorCode::KafkaStorageError),
@@ -69,7 +69,7 @@ impl DirHealth {
         }
     }
 
-    /// Whether logs may grow.
+    /// Fails if logs in the directory cannot be appended to.
     pub(crate) fn check_write(&self) -> Result<(), ErrorCode> {
         match *self.state.borrow() {
             State::Online => Ok(()),
@@ -86,15 +86,15 @@ impl DirHealth {
         self.is_full() && self.has_failed_probe.load(Ordering::Relaxed)
     }
 
-    /// Takes in an error. False where it says nothing about the directory, or the directory's state says it already;
-    /// the first error that changes the state is logged here.
+    /// Updates the state after a storage error. Returns true if the error affects the whole directory; the first error that
+    /// changes the state is logged here. Returns false for other errors, which the caller must log.
     pub(crate) fn report(&self, error: &StorageError) -> bool {
         let Some(state) = state_after(error) else { return false };
         self.enter(&state, &error.to_string());
         true
     }
 
-    /// Takes in that the directory cannot be used, whatever its disk says.
+    /// Marks the directory as failed, regardless of the disk's state.
     pub(crate) fn fail(&self, reason: &str) {
         self.enter(&State::Failed(reason.to_owned()), reason);
     }
@@ -111,23 +111,23 @@ impl DirHealth {
             is_worse
         });
         if changed {
-            let folder = self.folder.display();
+            let path = self.folder.display();
             let until = if *state == State::Full {
-                "until there is room"
+                "until space is available"
             } else {
                 "until the broker is started again"
             };
-            tracing::error!(%folder, error, "log directory goes offline {until}");
+            tracing::error!(%path, error, "log directory goes offline {until}");
         }
     }
 
-    /// Comes back from being full, if there is room. Blocks.
+    /// Brings a full directory back online if a test write succeeds. Returns true if the state changed. Blocks.
     pub(crate) fn probe(&self, disk: &dyn Disk) -> bool {
         let path = self.folder.join(PROBE_FILE);
-        let tried = try_write(disk, &path);
-        // A file of a probe that failed takes room too.
+        let written = try_write(disk, &path);
+        // Remove the file even after a failed write, because it uses space.
         let removed = disk.remove_file(&path);
-        let has_failed = tried.is_err() || removed.is_err();
+        let has_failed = written.is_err() || removed.is_err();
         self.has_failed_probe.store(has_failed, Ordering::Relaxed);
         if has_failed {
             return false;
@@ -141,12 +141,12 @@ impl DirHealth {
             was_full
         });
         if changed {
-            tracing::info!(folder = %self.folder.display(), "log directory has room again and is online");
+            tracing::info!(path = %self.folder.display(), "log directory has free space again and is online");
         }
         changed
     }
 
-    /// Resolves with the reason when the directory fails for good.
+    /// Waits until the directory fails permanently and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         let mut state = self.state.subscribe();
         loop {
@@ -162,20 +162,20 @@ impl DirHealth {
 fn try_write(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     let file = disk.open(path, Open::Create)?;
     file.write_all_at(&[&vec![0; PROBE_BYTES]], 0)?;
-    // Some file systems look for room no earlier.
+    // Some file systems allocate space only during the sync.
     file.sync()
 }
 
-/// What an error says about the directory.
+/// Returns the directory state that an error implies, if any.
 fn state_after(error: &StorageError) -> Option<State> {
     let StorageError::Io { source, .. } = error else { return None };
     if error.is_full() {
         return Some(State::Full);
     }
-    // Other errors are those of one file, of this process, or of the machine's memory.
+    // Other errors concern only one file, this process, or the machine's memory.
     let errno = source.raw_os_error().map(Errno::from_raw_os_error);
-    let is_of_the_disk = error.is_sync() || errno.is_some_and(|errno| DISK_ERRORS.contains(&errno));
-    is_of_the_disk.then(|| State::Failed(error.to_string()))
+    let is_disk_failure = error.is_sync() || errno.is_some_and(|errno| DISK_ERRORS.contains(&errno));
+    is_disk_failure.then(|| State::Failed(error.to_string()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! How a partition comes to this broker: its directory, its log, and the directory that the controller is told.
+//! Sets up a partition on this broker: chooses its log directory, opens its log, and reports the directory to the controller.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct LogToOpen<'a> {
     pub(super) recovery: Option<Recovery>,
 }
 
-/// A stored high watermark that makes a log count as incomplete.
+/// A high watermark above any log end offset. Storing it marks a log as incomplete.
 pub(super) const BEYOND_ANY_END: Offset = Offset(i64::MAX);
 
 /// How an existing log is opened. The default is the recovery after a kill.
@@ -32,14 +32,14 @@ pub(super) const BEYOND_ANY_END: Offset = Offset(i64::MAX);
 pub(super) struct Recovery {
     /// A clean shutdown closed the log.
     pub(super) is_clean: bool,
-    /// Its size at that shutdown.
+    /// The size of the log at that shutdown.
     pub(super) size_bytes: Option<u64>,
-    /// The start has already found the id of the topic in the log's directory.
+    /// Startup has already found the topic id in the log's directory.
     pub(super) has_topic_id: bool,
     /// The recovery point is ignored.
     pub(super) checks_whole_log: bool,
     pub(super) rebuilds_aborted_index: bool,
-    /// No power loss explains missing records.
+    /// True if no power loss occurred that could explain missing records.
     pub(super) has_kept_writes: bool,
 }
 
@@ -52,8 +52,8 @@ impl LogToOpen<'_> {
         self.topic.partition(self.index)
     }
 
-    /// Whether the opened log ends below an offset that its checkpoints call committed. The stored high watermark is some
-    /// seconds old, so all batches that recovery lost to damage count as committed too.
+    /// Returns true if the opened log ends below a checkpointed committed offset. The stored high watermark is a few seconds old,
+    /// so any batch that recovery dropped because of corruption also counts as committed.
     pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
         let checkpoints = self.dir.checkpoints();
         let committed =
@@ -66,8 +66,8 @@ impl LogToOpen<'_> {
         let checkpoints = self.dir.checkpoints();
         let recovery_point =
             checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
-        // This broker leaves gaps between segments only below the recovery point or the cleaner's offset. Apache Kafka leaves
-        // them in any compacted log, and only a power loss can take the end of a segment.
+        // Milena leaves gaps between segments only below the recovery point or the cleaner offset. Apache Kafka can leave them
+        // anywhere in a compacted log. Only a power loss can remove the end of a segment.
         let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
             || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
         Opening {
@@ -85,8 +85,8 @@ impl LogToOpen<'_> {
 }
 
 impl Inner {
-    /// The directory for a log that is not here. `None` if the log is offline, may be in a directory that failed, or is lost
-    /// and must not be created yet. The log counts as in the directory from now on.
+    /// Chooses the directory for a log that is not open, and counts the log in that directory. Returns `None` if the log is
+    /// offline, may be in a failed directory, or is lost and must not be created yet.
     pub(super) fn place(
         &self,
         topic: &TopicImage,
@@ -102,8 +102,8 @@ impl Inner {
         self.dirs.place(assigned.directory(self.node_id).unwrap_or(UNASSIGNED))
     }
 
-    /// Reports the directory of a replica unless the metadata has it. A replica in a directory that stays full is reported
-    /// as [`CLOSED`] while another one can lead, so that it leaves its leadership and the ISR.
+    /// Reports a replica's directory to the controller unless the metadata already has it. If the directory stays full and
+    /// another replica can lead, reports [`CLOSED`] instead, so that this replica gives up its leadership and leaves the ISR.
     pub(super) fn report_directory(&self, image: &MetadataImage, partition: &Partition) {
         let (id, dir) = ((partition.topic_id, partition.index), partition.dir());
         let Some((_, assigned)) = self.assignment(image, &id) else { return };
@@ -113,7 +113,8 @@ impl Inner {
             _ if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
             _ => dir.id,
         };
-        // Kafka's controller elects by the directory before an assignment, so it needs a second one to end a time offline.
+        // Kafka's controller bases an election on the directory from before an assignment, so an offline partition needs a second
+        // assignment to get a leader.
         let awaits_election = assigned.leader == NodeId::NONE
             && is_electable(self.node_id, assigned)
             && image.is_active(self.node_id);
@@ -131,27 +132,27 @@ impl Inner {
         others.any(|node| live_replica(image, assigned, *node).is_some_and(|broker| !broker.is_stopping))
     }
 
-    /// Opens or creates a log. A directory of its name that belongs to another topic is set aside.
+    /// Opens or creates a log. If a directory with its name belongs to another topic, that directory is moved aside.
     pub(super) fn open_partition(&self, log: &LogToOpen<'_>) -> anyhow::Result<Partition> {
-        let (key, topic, home, disk) = (log.key(), log.topic, &log.dir, &*self.disk);
-        let folder = home.folder.join(key.to_string());
+        let (key, topic, log_dir, disk) = (log.key(), log.topic, &log.dir, &*self.disk);
+        let path = log_dir.folder.join(key.to_string());
         let found = match log.recovery {
             Some(recovery) if recovery.has_topic_id => Some(topic.id),
-            _ => dir::read_topic_id(disk, &folder)?,
+            _ => dir::read_topic_id(disk, &path)?,
         };
         let is_other = found.is_some_and(|id| id != topic.id);
         let recovery = log.recovery.filter(|_| !is_other);
         if recovery.is_none() {
-            home.checkpoints().remove(&key);
-            home.write_lowered(disk, &key)?;
+            log_dir.checkpoints().remove(&key);
+            log_dir.write_lowered(disk, &key)?;
         }
         if is_other {
-            self.set_aside(home, &key, &folder)?;
+            self.set_aside(log_dir, &key, &path)?;
         }
-        let high_watermark = home.checkpoints().offset(File::HighWatermarks, &key);
+        let high_watermark = log_dir.checkpoints().offset(File::HighWatermarks, &key);
         let partition = Partition::open(Opened {
             disk: &self.disk,
-            folder: &folder,
+            folder: &path,
             node_id: self.node_id,
             topic: topic.name.clone(),
             topic_id: topic.id,
@@ -160,16 +161,16 @@ impl Inner {
             config: log.config.clone(),
             opening: log.opening(&key, recovery.unwrap_or_default()),
             high_watermark,
-            dir: home.clone(),
+            dir: log_dir.clone(),
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
             has_topic_id: found == Some(topic.id),
         })?;
-        // A power loss may have taken the line of a log that no checkpoint lists yet.
-        let is_listed = high_watermark.is_some() || home.were_made.contains(&(topic.id, log.index));
+        // A power loss may have removed the `.milena_made` line of a log that is not in any checkpoint yet.
+        let is_listed = high_watermark.is_some() || log_dir.were_made.contains(&(topic.id, log.index));
         if found != Some(topic.id) || !is_listed {
-            home.made.add(disk, &home.folder, (topic.id, log.index))?;
+            log_dir.made.add(disk, &log_dir.folder, (topic.id, log.index))?;
         }
-        let cleaned_to = home.checkpoints().offset(File::CleanerOffsets, &key);
+        let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
         partition.resume_cleaning(
             cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())),
         );
@@ -179,7 +180,7 @@ impl Inner {
         Ok(partition)
     }
 
-    /// Brings the checkpoints down to what recovery has found, before the log takes appends.
+    /// Lowers the checkpoints to the offsets that recovery found. Must run before the log accepts appends.
     pub(super) fn lower_checkpoints(&self, partition: &Partition) -> Result<(), StorageError> {
         let (dir, key) = (partition.dir(), &partition.key);
         {

@@ -1,12 +1,11 @@
-//! The log directories of this broker, and which of them a log goes to.
+//! The log directories of this broker, and the placement of new logs.
 //!
-//! A directory has an id (KIP-858), a state ([`DirHealth`]), a mark of the last orderly stop, and files of offsets
-//! beside its logs. One that cannot be looked into at the start is offline from the start, like one that fails later: the
-//! others go on. The process ends when the directory of the metadata log fails, or the last one that is left.
+//! Each directory has an id (KIP-858), a health state ([`DirHealth`]), a clean shutdown marker and checkpoint files. A directory
+//! that is unreadable at startup is offline, like one that fails later, and the others keep working. The process exits when the
+//! metadata log directory or the last remaining directory fails.
 //!
-//! A new log goes where its record says, or, while nobody has decided, to the directory with the fewest logs
-//! among those that are neither full nor cordoned (KIP-1066). A log that may lie in a directory which is offline is not
-//! made again elsewhere.
+//! A new log goes to the directory that the metadata assigns. Without an assignment, it goes to the directory with the fewest
+//! logs that is neither full nor cordoned (KIP-1066). A log that may be in an offline directory is not recreated elsewhere.
 //!
 //! Source: `LogManager` and `Partition.createLogInAssignedDirectoryId` of Apache Kafka.
 
@@ -35,48 +34,48 @@ use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
 use crate::rpc::update_queue::Key;
 
-/// One of them.
+/// One log directory.
 #[derive(Debug)]
 pub(crate) struct LogDir {
     pub(crate) folder: PathBuf,
-    /// Nil where it could not be read at the start.
+    /// Nil if the directory was unreadable at startup.
     pub(crate) id: Uuid,
     pub(crate) health: DirHealth,
-    /// It could be used at the start, and the controller is told that this broker has it.
+    /// True if the directory was usable at startup and is therefore part of the broker's registration.
     pub(super) was_online: bool,
-    /// How the last run ended, if it was in order.
+    /// The clean shutdown marker of the last run, if it shut down cleanly.
     pub(super) last_end: Option<CleanShutdown>,
-    /// The last run, if the machine has run on since, and with it everything that was written.
+    /// The last run, if the machine has not restarted since, which means that none of its writes were lost.
     last_run: Option<Run>,
-    /// The last run ended with the machine: logs that were made and never written to may be missing.
+    /// True if the last run ended with a machine crash. Logs that were created but never written to may then be missing.
     lost_machine: bool,
-    /// Logs may not be recovered yet from a power loss, before this run or before an earlier one.
+    /// True while logs may still need recovery from a power loss that happened before this run or an earlier one.
     has_power_loss: AtomicBool,
     /// The last run ended with a clean shutdown that closed every log.
     pub(super) closed_all_logs: bool,
     pub(super) checkpoints: Mutex<Checkpoints>,
     /// A log was closed after a failure, and is not offline yet.
     pub(crate) has_closed_logs: AtomicBool,
-    /// Logs that are here or are being made.
+    /// Number of logs in this directory, including those being created.
     logs: AtomicUsize,
-    /// Folders of copies of logs that the start found.
+    /// Directories of future logs (copies for a move) that were found at startup.
     futures: Mutex<Vec<(PartitionKey, PathBuf)>>,
-    /// The directory holds a copy of a log that no move keeps up to date. The next start must not resume it.
+    /// True if the directory holds a log copy that no move keeps up to date. The next startup must not resume it.
     pub(super) has_stale_copy: AtomicBool,
-    /// Logs that the last run noted here, and that the start did not find; `None` where the notes are gone too.
+    /// Logs in the last run's checkpoint that were not found at startup. `None` if the checkpoint file is missing too.
     missing: Mutex<Option<BTreeSet<PartitionKey>>>,
-    /// Logs that were made since the notes were written: by this run, and by the last one.
+    /// Logs created since the checkpoint was written, by this run (`created`) and by the last run (`created_in_last_run`).
     pub(super) made: Made,
     pub(super) were_made: BTreeSet<Key>,
 }
 
 impl LogDir {
-    /// A directory of which nothing is known but its name.
-    pub(crate) fn new(folder: &Path, id: Uuid, metrics: StorageMetrics) -> Self {
+    /// Creates the state of a directory without reading from disk.
+    pub(crate) fn new(path: &Path, id: Uuid, metrics: StorageMetrics) -> Self {
         Self {
-            folder: folder.to_owned(),
+            folder: path.to_owned(),
             id,
-            health: DirHealth::new(folder, metrics),
+            health: DirHealth::new(path, metrics),
             was_online: true,
             last_end: None,
             last_run: None,
@@ -98,16 +97,16 @@ impl LogDir {
         let mut dir = Self::new(&directory.folder, directory.id.unwrap_or_default(), metrics);
         match directory.id {
             Some(_) => match dir.read_last_run(disk) {
-                // This error says nothing about the directory, which would stay offline for the whole run.
+                // Fail the startup: this is not a fault of the directory, which would otherwise stay offline for the whole run.
                 Err(error) if error.is_out_of_files() => return Err(error),
                 Err(error) => dir.health.fail(&error.to_string()),
                 Ok(()) => {}
             },
-            None => dir.health.fail("it could not be read at the start"),
+            None => dir.health.fail("the directory was unreadable at startup"),
         }
         dir.last_run = Run::read(disk, &dir.folder);
         if let (Some(CleanShutdown { broker_epoch }), None) = (dir.last_end, dir.last_run) {
-            // The mark of the end is gone, should this process be killed before it registers.
+            // The clean shutdown marker was just removed. Keep its epoch in case this process is killed before it registers.
             let run = Run { broker_epoch, registers_as: None };
             dir.last_run = run.write_as(disk, &dir.folder, dir.has_power_loss()).ok().map(|()| run);
         }
@@ -124,43 +123,43 @@ impl LogDir {
         Ok(())
     }
 
-    /// The last run as this directory knows it, if it has everything that was written.
+    /// Returns the last run recorded in this directory, if none of its writes were lost.
     fn last_whole_run(&self) -> Option<Run> {
         let ended = self.last_end.map(|end| Run { broker_epoch: end.broker_epoch, registers_as: None });
         self.last_run.filter(|run| run.registers_as.is_some()).or(ended).or(self.last_run)
     }
 
-    /// Compares the logs that the last run noted here with those that are `found`.
-    pub(super) fn remember(&self, noted: Option<&Offsets>, found: &[PartitionKey]) {
+    /// Records which logs of the last run's checkpoint are not among the `found` logs.
+    pub(super) fn remember(&self, checkpointed: Option<&Offsets>, found: &[PartitionKey]) {
         let found: BTreeSet<&PartitionKey> = found.iter().collect();
         let counts = |end: Offset| !self.lost_machine || end > Offset::ZERO;
-        let missing = |noted: &Offsets| {
-            let noted = noted.iter().filter(|(key, end)| !found.contains(key) && counts(**end));
-            noted.map(|(key, _)| key.clone()).collect()
+        let missing = |checkpointed: &Offsets| {
+            let checkpointed = checkpointed.iter().filter(|(key, end)| !found.contains(key) && counts(**end));
+            checkpointed.map(|(key, _)| key.clone()).collect()
         };
-        *self.missing() = noted.map(missing);
+        *self.missing() = checkpointed.map(missing);
     }
 
     fn missing(&self) -> MutexGuard<'_, Option<BTreeSet<PartitionKey>>> {
         self.missing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the last run noted its logs here.
+    /// Returns true if the last run left a checkpoint that lists its logs.
     pub(super) fn has_notes(&self) -> bool {
         self.missing().is_some()
     }
 
-    /// Whether a log that was not found was here in the last run; `None` where nothing can say that.
+    /// Returns whether a log that was not found existed here in the last run, or `None` if that is unknown.
     pub(super) fn had(&self, key: &PartitionKey, id: &Key) -> Option<bool> {
-        let is_noted = self.missing().as_ref().is_none_or(|missing| missing.contains(key));
+        let is_checkpointed = self.missing().as_ref().is_none_or(|missing| missing.contains(key));
         match self.last_end.is_some() || self.last_run.is_some() {
-            true => Some(is_noted || self.were_made.contains(id)),
-            false if is_noted || self.lost_machine => Some(is_noted),
+            true => Some(is_checkpointed || self.were_made.contains(id)),
+            false if is_checkpointed || self.lost_machine => Some(is_checkpointed),
             false => None,
         }
     }
 
-    /// Whether it can be used; a full one can.
+    /// Returns true unless the directory has failed. A full directory is online.
     pub(crate) fn is_online(&self) -> bool {
         self.health.check_read().is_ok()
     }
@@ -169,51 +168,52 @@ impl LogDir {
         self.has_power_loss.load(Ordering::Relaxed)
     }
 
-    /// Whether a log should have everything that the broker wrote to it. `was_recovered` since the last power loss.
+    /// Returns true if a log should contain everything that the broker wrote to it. `was_recovered` is true if the log was
+    /// recovered after the last power loss.
     pub(super) fn has_kept_writes(&self, was_recovered: bool) -> bool {
         self.last_whole_run().is_some() && (was_recovered || !self.has_power_loss())
     }
 
-    pub(super) fn found_future(&self, key: PartitionKey, folder: PathBuf) {
-        self.futures.lock().unwrap_or_else(PoisonError::into_inner).push((key, folder));
+    pub(super) fn found_future(&self, key: PartitionKey, path: PathBuf) {
+        self.futures.lock().unwrap_or_else(PoisonError::into_inner).push((key, path));
     }
 
     pub(super) fn take_futures(&self) -> Vec<(PartitionKey, PathBuf)> {
         std::mem::take(&mut *self.futures.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A log is here, or is about to be.
+    /// Increments the log count for a log that is in this directory or is about to be created in it.
     pub(super) fn takes_log(&self) {
         self.logs.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A log is here no more, or could not be made.
+    /// Decrements the log count for a log that was removed or could not be created.
     pub(super) fn loses_log(&self) {
         self.logs.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// All of them; in the order of `log.dirs`.
+/// All log directories, in the order of `log.dirs`.
 #[derive(Debug)]
 pub(super) struct LogDirs {
     all: Vec<Arc<LogDir>>,
-    /// Also holds the metadata log.
+    /// The directory that also holds the metadata log, if any.
     of_metadata: Option<Arc<LogDir>>,
     live: LiveProperties,
-    /// Held while marks are written or removed.
+    /// Locked while run marker files are written or removed.
     marked: Mutex<Option<Marked>>,
 }
 
-/// The newest mark of this run.
+/// The latest run marker of this process.
 #[derive(Debug)]
 struct Marked {
     run: Run,
-    /// Every online directory has it.
+    /// True if the marker was written to every online directory.
     is_written: bool,
 }
 
 impl LogDirs {
-    /// Takes over formatted directories.
+    /// Opens the formatted directories.
     pub(super) fn open(
         config: &Config,
         directories: &[Directory],
@@ -222,44 +222,45 @@ impl LogDirs {
     ) -> anyhow::Result<Self> {
         let open = |directory| LogDir::open(directory, disk, metrics.clone()).map(Arc::new);
         let all: Vec<_> = directories.iter().map(open).collect::<Result<_, _>>()?;
-        let of_metadata = all.iter().find(|dir| dir.folder == config.metadata_dir).cloned();
+        let metadata_dir = all.iter().find(|dir| dir.folder == config.metadata_dir).cloned();
         ensure!(all.iter().any(|dir| dir.is_online()), "none of the log directories can be used");
-        if let Some(dir) = &of_metadata {
+        if let Some(dir) = &metadata_dir {
             ensure!(dir.is_online(), "log directory {} cannot be used", dir.folder.display());
         }
-        Ok(Self { all, of_metadata, live, marked: Mutex::default() })
+        Ok(Self { all, of_metadata: metadata_dir, live, marked: Mutex::default() })
     }
 
-    /// Marks that this broker runs, or is about to, unless a newer epoch is marked.
+    /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
     pub(super) fn mark_run(&self, disk: &dyn Disk, run: Run) {
-        let mut marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
-        if marked.as_ref().is_none_or(|marked| marked.run.broker_epoch <= run.broker_epoch) {
+        let mut marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        if marker.as_ref().is_none_or(|marker| marker.run.broker_epoch <= run.broker_epoch) {
             let errors = self.write_marks(disk, run);
             for error in &errors {
-                tracing::warn!(%error, "cannot mark this run; until a retry succeeds, a kill counts as a power loss");
+                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill is treated as a power loss");
             }
-            *marked = Some(Marked { run, is_written: errors.is_empty() });
+            *marker = Some(Marked { run, is_written: errors.is_empty() });
         }
     }
 
-    /// Repeats a [`LogDirs::mark_run`] that failed.
+    /// Retries a failed [`LogDirs::mark_run`].
     pub(super) fn retry_mark(&self, disk: &dyn Disk) {
-        let mut marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(marked) = marked.as_mut().filter(|marked| !marked.is_written) {
-            marked.is_written = self.write_marks(disk, marked.run).is_empty();
+        let mut marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(marker) = marker.as_mut().filter(|marker| !marker.is_written) {
+            marker.is_written = self.write_marks(disk, marker.run).is_empty();
         }
     }
 
     /// Records that every log of `dir` was recovered from a power loss.
     pub(super) fn forget_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
         dir.has_power_loss.store(false, Ordering::Relaxed);
-        let mut marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(marked) = marked.as_mut() {
-            marked.is_written = self.write_marks(disk, marked.run).is_empty();
+        let mut marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(marker) = marker.as_mut() {
+            marker.is_written = self.write_marks(disk, marker.run).is_empty();
         }
     }
 
-    /// A directory that rejects the mark keeps none, because the next start must not register as an earlier run did.
+    /// Writes the run marker to every online directory. If a write fails, the old marker is removed, because the next startup
+    /// must not register as an earlier run.
     fn write_marks(&self, disk: &dyn Disk, run: Run) -> Vec<StorageError> {
         let write = |dir: &Arc<LogDir>| {
             let error = run.write_as(disk, &dir.folder, dir.has_power_loss()).err()?;
@@ -271,13 +272,13 @@ impl LogDirs {
         self.online().filter_map(write).collect()
     }
 
-    /// Takes the marks off directories that failed: what was written there may be missing.
+    /// Removes the run marker from failed directories, because writes to them may have been lost.
     pub(super) fn unmark_failed(&self, disk: &dyn Disk) {
-        // A mark that is being written would come after.
-        let _marked = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        // Without the lock, a concurrent write could recreate the marker.
+        let _marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
         for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
             if let Err(error) = Run::revoke(disk, &dir.folder) {
-                tracing::warn!(%error, "a failed directory keeps the mark of a run");
+                tracing::warn!(%error, "cannot remove the run marker from a failed directory");
             }
         }
     }
@@ -290,38 +291,38 @@ impl LogDirs {
         self.all.iter().filter(|dir| dir.is_online())
     }
 
-    /// Where a log goes that is in no directory which can be looked into; `None` while it may be in one that is offline.
-    /// It counts as there from now on.
+    /// Chooses the directory for a log that is in no online directory, and counts the log there. Returns `None` while the log may
+    /// be in an offline directory.
     pub(super) fn place(&self, assigned: Uuid) -> Option<Arc<LogDir>> {
-        let named = self.online().find(|dir| dir.id == assigned);
+        let assigned_dir = self.online().find(|dir| dir.id == assigned);
         let is_free = || assigned == UNASSIGNED || self.all.iter().all(|dir| dir.is_online());
-        let dir = named.or_else(|| if is_free() { self.emptiest() } else { None })?;
+        let dir = assigned_dir.or_else(|| if is_free() { self.emptiest() } else { None })?;
         dir.takes_log();
         Some(dir.clone())
     }
 
-    /// Among all that are online where each of them is full or cordoned.
+    /// Returns the online directory with the fewest logs. Chooses a full or cordoned one only if there is no other.
     fn emptiest(&self) -> Option<&Arc<LogDir>> {
         let cordoned = self.cordoned();
         let is_unfit = |dir: &Arc<LogDir>| dir.health.check_write().is_err() || cordoned.contains(&dir.id);
         self.online().min_by_key(|dir| (is_unfit(dir), dir.logs.load(Ordering::Relaxed)))
     }
 
-    /// The ids of those that take no new replicas.
+    /// Returns the ids of the directories that accept no new replicas.
     pub(super) fn cordoned(&self) -> Vec<Uuid> {
         let properties = self.live.current();
-        let named = properties.list(&log::CORDONED_LOG_DIRS);
-        let is_named = |dir: &&Arc<LogDir>| {
-            named.iter().any(|name| *name == "*" || absolute(Path::new(name)) == absolute(&dir.folder))
+        let configured = properties.list(&log::CORDONED_LOG_DIRS);
+        let is_cordoned = |dir: &&Arc<LogDir>| {
+            configured.iter().any(|name| *name == "*" || absolute(Path::new(name)) == absolute(&dir.folder))
         };
-        self.all.iter().filter(is_named).map(|dir| dir.id).collect()
+        self.all.iter().filter(is_cordoned).map(|dir| dir.id).collect()
     }
 
-    /// The run before this one, where it left everything it had written in every directory: it ended in order, or was
-    /// killed on a machine that has run on since. None after a crash of the machine.
+    /// Returns the previous run if no directory lost any of its writes: it shut down cleanly, or it was killed and the machine
+    /// has not restarted since. Returns `None` after a machine crash.
     ///
-    /// One that was killed before it knew that it was registered may be so or not, and may have marked some directories
-    /// and not others.
+    /// A run that was killed before it saw its registration may or may not be registered, and may have written its marker to only
+    /// some directories.
     pub(super) fn last_run(&self) -> Option<Run> {
         let runs = self.all.iter().map(|dir| dir.last_whole_run()).collect::<Option<Vec<Run>>>()?;
         let first = *runs.iter().find(|run| run.registers_as.is_some()).or(runs.first())?;
@@ -332,7 +333,7 @@ impl LogDirs {
         runs.iter().all(is_same).then_some(first)
     }
 
-    /// Resolves with the reason when what is left is not enough for this process.
+    /// Waits until the metadata log directory or all directories have failed, and returns the reason.
     pub(super) async fn failed(&self) -> String {
         let all = join_all(self.all.iter().map(|dir| dir.health.failed())).map(|reasons| reasons.join(", "));
         let Some(dir) = &self.of_metadata else { return all.await };
@@ -341,14 +342,14 @@ impl LogDirs {
     }
 }
 
-/// As it is told to clients.
-pub(crate) fn absolute(folder: &Path) -> PathBuf {
-    std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned())
+/// Returns the absolute path, which is the form that clients see.
+pub(crate) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// All bytes of the volume of a folder, and those that a process without privileges may still write.
-pub(crate) fn volume_bytes(folder: &Path) -> io::Result<(i64, i64)> {
-    let volume = rustix::fs::statvfs(folder)?;
+/// Returns the total size of the volume that holds a directory, and the bytes available to an unprivileged process.
+pub(crate) fn volume_bytes(path: &Path) -> io::Result<(i64, i64)> {
+    let volume = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(volume.f_frsize)).unwrap_or(i64::MAX);
     Ok((bytes(volume.f_blocks), bytes(volume.f_bavail)))
 }

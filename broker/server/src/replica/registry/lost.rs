@@ -1,23 +1,23 @@
-//! Logs that are gone: their directory is missing, or somebody emptied it.
+//! Handles lost logs: their log directory is missing or was emptied.
 //!
-//! A new log in their place would pass for a replica that holds nothing and may lead. So it waits until another replica
-//! leads, from which it is filled, or until this broker is elected to begin anew. Meanwhile the partition is not served
-//! here, and the directory may still come back.
+//! An empty log created in place of a lost one would look like a valid replica and could become the leader. The broker therefore
+//! creates it only once it can replicate from another leader, or once this broker is elected to start from an empty log. Until
+//! then the partition is not served here, and the directory may still return.
 //!
-//! The controller sees by the registration which directories are missing. It cannot see that one is empty: the broker
-//! reports those logs as [`LOST`] before it lets itself be unfenced.
+//! The controller detects missing directories from the registration, but it cannot detect an emptied one. The broker therefore
+//! reports those logs as [`LOST`] before it requests unfencing.
 //!
-//! | the record names | the log is gone if |
+//! | directory in the metadata | a log that is not found is lost if |
 //! |---|---|
-//! | a directory of this broker | `replication-offset-checkpoint` or `.milena_made` lists the log, or the first one is gone |
-//! | the same, after the machine has ended | `replication-offset-checkpoint` lists records of the log, or is gone |
-//! | the same, in a copy that was put back | that, or another replica counts |
+//! | a directory of this broker | `replication-offset-checkpoint` or `.milena_made` lists the log, or the checkpoint file is missing |
+//! | the same, after a machine crash | `replication-offset-checkpoint` shows that the log had records, or the file is missing |
+//! | the same, restored from a copy | as above, or another replica has all committed records |
 //! | another directory | all directories of this broker can be read |
 //! | [`LOST`] | always |
 //! | [`CLOSED`] or [`INCOMPLETE`] | all directories of this broker can be read |
-//! | none yet | never: no log was made |
+//! | not assigned yet | never, because no log was created |
 //!
-//! A log that is not gone by these rules, and not found, waits for a directory that has failed.
+//! A log that is not found, but is not lost according to this table, waits for a failed directory to return.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,14 +32,14 @@ use super::{Inner, Partitions, key};
 use crate::quorum::QuorumHandle;
 use crate::rpc::update_queue::Key;
 
-/// The lowest stored high watermark that counts as proof of a log after a power loss too.
+/// The lowest stored high watermark that proves that a log existed, even after a power loss.
 const HAD_RECORDS: Offset = Offset(1);
 
-/// The logs that the start missed.
+/// The logs that were found to be lost at startup.
 #[derive(Debug, Default)]
 pub(super) struct LostLogs {
     all: Mutex<BTreeSet<Key>>,
-    /// Those that the controller has to be told of.
+    /// The lost logs that must be reported to the controller.
     reported: Mutex<BTreeSet<Key>>,
 }
 
@@ -54,13 +54,13 @@ impl LostLogs {
 }
 
 impl Partitions {
-    /// Resolves when the metadata shows every log that was reported as lost or offline. This broker may then be unfenced.
+    /// Waits until the metadata shows every log that was reported as lost or offline. The broker may then be unfenced.
     pub(crate) async fn await_loss_reports(&self, quorum: &QuorumHandle) {
         let reported = self.0.lost.reported().clone();
         if !reported.is_empty() {
             tracing::warn!(
                 logs = reported.len(),
-                "logs are gone from directories that were emptied; other replicas have to fill them"
+                "logs are missing from emptied directories; they must be replicated again from other brokers"
             );
         }
         quorum.committed_where(|image| reported.iter().all(|key| self.0.is_known(image, key))).await;
@@ -69,7 +69,7 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Notes a log of the metadata that the start did not find, if it was here before.
+    /// Handles a log that is in the metadata but was not found at startup. Records it as lost if it existed here before.
     pub(super) fn missed(
         &self,
         topic: TopicId,
@@ -78,13 +78,13 @@ impl Inner {
     ) {
         let key = PartitionKey { topic: name.to_owned(), index };
         let directory = assigned.directory(self.node_id).unwrap_or_default();
-        let home = self.dirs.all().iter().find(|dir| dir.id == directory);
+        let log_dir = self.dirs.all().iter().find(|dir| dir.id == directory);
         let was_offline = [CLOSED, INCOMPLETE].contains(&directory);
-        let is_lost = match home {
-            // A log that was never made is missed by nobody: the last replica that counts makes it.
-            Some(home) => {
-                let had = || home.had(&key, &(topic, index));
-                home.is_online() && had().unwrap_or_else(|| others_count(self.node_id, assigned))
+        let is_lost = match log_dir {
+            // A log that was never created is not lost: the last electable replica creates it.
+            Some(log_dir) => {
+                let had = || log_dir.had(&key, &(topic, index));
+                log_dir.is_online() && had().unwrap_or_else(|| others_count(self.node_id, assigned))
             }
             None => {
                 directory == LOST
@@ -93,8 +93,9 @@ impl Inner {
             }
         };
         if !is_lost {
-            // A move names its target before the log is there. The partition epoch shows whether there can have been one.
-            let may_have_moved = home.is_some_and(|home| home.is_online()) && assigned.partition_epoch > 0;
+            // During a move, the metadata has the target directory before the log is there. A move is possible only if the
+            // partition epoch is above 0.
+            let may_have_moved = log_dir.is_some_and(|log_dir| log_dir.is_online()) && assigned.partition_epoch > 0;
             if let Some(failed) = self.dirs.all().iter().find(|dir| !dir.is_online())
                 && may_have_moved
             {
@@ -103,13 +104,13 @@ impl Inner {
             return;
         }
         self.lost.all().insert((topic, index));
-        if let Some(home) = home {
-            // Until the metadata has the loss, this line tells the next start that the log existed.
-            let mut checkpoints = home.checkpoints();
+        if let Some(log_dir) = log_dir {
+            // Until the metadata records the loss, this line shows the next startup that the log existed.
+            let mut checkpoints = log_dir.checkpoints();
             let committed = checkpoints.offset(File::HighWatermarks, &key).unwrap_or_default();
             checkpoints.set(File::HighWatermarks, &key, committed.max(HAD_RECORDS));
         }
-        if (home.is_some() || was_offline) && !may_begin(self.node_id, assigned) {
+        if (log_dir.is_some() || was_offline) && !may_begin(self.node_id, assigned) {
             self.lost.reported().insert((topic, index));
             self.assignments.submit((topic, index), LOST);
         }
@@ -131,7 +132,7 @@ impl Inner {
         });
     }
 
-    /// Whether a log may be made here now.
+    /// Returns true if the log may be created on this broker now.
     pub(super) fn may_make(&self, key: &Key, assigned: &PartitionImage) -> bool {
         !self.lost.all().contains(key) || may_begin(self.node_id, assigned)
     }
@@ -144,7 +145,7 @@ impl Inner {
     }
 }
 
-/// Whether the controller takes the replica of `node` to have all committed records.
+/// Returns true if the controller assumes that the replica on `node` has all committed records.
 pub(super) fn is_electable(node: NodeId, assigned: &PartitionImage) -> bool {
     assigned.isr.contains(&node) || assigned.eligible_leader_replicas.contains(&node)
 }
@@ -154,7 +155,7 @@ pub(super) fn others_count(node: NodeId, assigned: &PartitionImage) -> bool {
     assigned.isr.iter().chain(&assigned.eligible_leader_replicas).any(|other| *other != node)
 }
 
-/// Whether an empty log does no harm: it is filled from the leader, or all agree that it is the first one.
+/// Returns true if an empty log is safe: it will be filled from the leader, or this replica was elected as the leader.
 fn may_begin(node: NodeId, assigned: &PartitionImage) -> bool {
     let is_known = || assigned.directory(node) == Some(LOST);
     assigned.leader == node

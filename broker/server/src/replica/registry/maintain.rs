@@ -1,5 +1,4 @@
-//! What happens to logs in the background: flushing of finished segments, checkpoints, retention,
-//! compaction.
+//! Background maintenance of logs: flushing finished segments, checkpoints, retention and compaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +12,18 @@ use tokio_util::task::TaskTracker;
 use super::Partitions;
 use crate::runtime::task;
 
-/// How often finished segments and deleted files are looked for, once through all logs: an idle broker does little else.
-/// Also the resolution of `flush.ms` and `file.delete.delay.ms`.
+/// Interval of the single scan over all logs for finished segments and deleted files, which is most of an idle broker's work. It
+/// is also the resolution of `flush.ms` and `file.delete.delay.ms`.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes one of the files beside the logs.
+/// Writes one of the checkpoint files.
 type Write = fn(&Partitions) -> Result<(), StorageError>;
 
 /// How often full log directories are probed, and offline replicas are reported and opened again.
 const RESUME_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Partitions {
-    /// Starts the background work, which ends with `stop`.
+    /// Starts the background tasks. They run until `stop` is cancelled.
     pub(crate) fn maintain(&self, tasks: &TaskTracker, stop: &CancellationToken) {
         let properties = &self.0.properties;
         let retention = millis(properties.long(&log::LOG_RETENTION_CHECK_INTERVAL_MS));
@@ -41,7 +40,7 @@ impl Partitions {
             (high_watermarks, Self::write_high_watermarks),
         ];
         for (interval, write) in checkpoints {
-            // A file that cannot be written stays stale until the next turn.
+            // A file that cannot be written stays stale until the next run.
             self.every(("checkpoints", interval), (tasks, stop), move |partitions| drop(write(partitions)));
         }
         self.every(("retention", retention), (tasks, stop), Self::clean);
@@ -51,7 +50,7 @@ impl Partitions {
         self.move_in_background(tasks, stop);
     }
 
-    /// Does `work` again and again. A panic ends one turn.
+    /// Runs `work` periodically. A panic aborts only the current run.
     fn every(
         &self,
         (name, interval): (&'static str, Duration),
@@ -75,7 +74,7 @@ impl Partitions {
         task::keep(name, tasks.track_future(repeat));
     }
 
-    /// Forgets producers that were silent for too long.
+    /// Removes the producers that have been idle for `producer.id.expiration.ms`.
     fn expire_producers(&self) {
         let silence_ms_max = i64::from(self.0.live.current().int(&coordinators::PRODUCER_ID_EXPIRATION_MS));
         for partition in self.all() {
@@ -86,7 +85,7 @@ impl Partitions {
     pub(super) fn flush_and_sweep(&self) {
         self.sweep_logs();
         for partition in self.all() {
-            // The next turn repeats a step that was undone.
+            // The next run retries a step that failed and was undone.
             partition.flush_if_old().ok();
             partition.sweep().ok();
         }

@@ -1,9 +1,11 @@
 //! Moves of replicas between the directories of this broker: AlterReplicaLogDirs (KIP-113, KIP-858).
 //!
-//! `num.replica.alter.log.dirs.threads` movers, by default one per directory, copy what is under way in turns, as fast as
-//! `replica.alter.log.dirs.io.max.bytes.per.second` lets them. A copy that holds all of its log is told to the
-//! controller; once the metadata says so it takes the place of the log. A start goes on with copies that it finds,
-//! after a crash from their beginning. A wish for a replica that is not here yet is remembered until it comes.
+//! `num.replica.alter.log.dirs.threads` mover tasks (by default one per directory) copy the moving logs in turn, throttled by
+//! `replica.alter.log.dirs.io.max.bytes.per.second`. When a copy has caught up, its directory is reported to the controller. Once
+//! the metadata shows that directory, the copy replaces the log.
+//!
+//! Startup resumes the copies that it finds; after a crash it restarts them from the beginning. If a request names a replica that
+//! is not on this broker yet, the directory is stored and used when the replica is created.
 //!
 //! Source: `ReplicaManager.alterReplicaLogDirs` and `ReplicaAlterLogDirsThread` of Apache Kafka.
 
@@ -25,19 +27,19 @@ use crate::replica::partition::{Partition, Step, future_folder};
 use crate::replica::throttle::Throttle;
 use crate::runtime::task;
 
-/// Pause of a mover that found nothing to do.
+/// How long an idle mover task sleeps.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Wishes that are remembered for replicas that are not here.
+/// Maximum number of preferred directories stored for replicas that are not on this broker yet.
 const WISHES_MAX: usize = 10_000;
-/// The longest name a folder may have, in bytes.
+/// Maximum length of a directory name, in bytes.
 const FOLDER_NAME_BYTES_MAX: usize = 255;
 
 type Key = (TopicId, PartitionIndex);
 
-/// What is under way.
+/// The moves in progress.
 pub(super) struct Moves {
     moving: Mutex<BTreeMap<Key, Move>>,
-    /// Where replicas that are not here are to go.
+    /// The requested directories of replicas that are not on this broker yet.
     wishes: Mutex<BTreeMap<PartitionKey, Arc<LogDir>>>,
     throttle: Throttle,
 }
@@ -45,7 +47,7 @@ pub(super) struct Moves {
 #[derive(Clone)]
 struct Move {
     partition: Arc<Partition>,
-    /// The controller may know of the new place.
+    /// True if the target directory may have been reported to the controller.
     is_told: bool,
 }
 
@@ -54,12 +56,13 @@ impl Moves {
         Self { moving: Mutex::default(), wishes: Mutex::default(), throttle }
     }
 
-    /// The directory that was wished for, once.
+    /// Removes and returns the preferred directory of a replica, if that directory is online.
     pub(super) fn take_wish(&self, key: &PartitionKey) -> Option<Arc<LogDir>> {
         self.wishes().remove(key).filter(|dir| dir.is_online())
     }
 
-    /// Whether the controller may know the target directory of a move. `is_stored` says that the metadata has it.
+    /// Returns true if the target directory of a move may have been reported to the controller. `is_stored` is true if the
+    /// metadata already has it.
     pub(super) fn has_reported(&self, key: &Key, is_stored: bool) -> bool {
         self.moving().get_mut(key).is_some_and(|moving| {
             moving.is_told |= is_stored;
@@ -77,7 +80,8 @@ impl Moves {
 }
 
 impl Partitions {
-    /// Begins to move a replica to the directory `path`, ends a move that goes elsewhere, or remembers the wish. Blocks.
+    /// Starts moving a replica to the directory `path` and cancels any move to another directory. If the replica is not on this
+    /// broker, stores `path` as its preferred directory. Blocks.
     pub(crate) fn move_replica(
         &self,
         topic: &str,
@@ -88,8 +92,8 @@ impl Partitions {
         if future_folder(&key.to_string(), Uuid::nil()).len() > FOLDER_NAME_BYTES_MAX {
             return Err(ErrorCode::InvalidTopicException);
         }
-        let named = self.dirs().iter().find(|dir| absolute(&dir.folder) == Path::new(path));
-        let dir = named.ok_or(ErrorCode::LogDirNotFound)?;
+        let requested = self.dirs().iter().find(|dir| absolute(&dir.folder) == Path::new(path));
+        let dir = requested.ok_or(ErrorCode::LogDirNotFound)?;
         if !dir.is_online() {
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -101,29 +105,29 @@ impl Partitions {
             Ok(partition) => self.0.move_to(&partition, dir),
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
             Err(_) => {
-                let mut wishes = self.0.moves.wishes();
-                if wishes.len() < WISHES_MAX || wishes.contains_key(&key) {
-                    wishes.insert(key, dir.clone());
+                let mut preferred_dirs = self.0.moves.wishes();
+                if preferred_dirs.len() < WISHES_MAX || preferred_dirs.contains_key(&key) {
+                    preferred_dirs.insert(key, dir.clone());
                 }
                 Err(ErrorCode::ReplicaNotAvailable)
             }
         }
     }
 
-    /// Starts the movers, which end with `stop`.
+    /// Starts the mover tasks. They run until `stop` is cancelled.
     pub(super) fn move_in_background(&self, tasks: &TaskTracker, stop: &CancellationToken) {
         if self.dirs().len() < 2 {
             return;
         }
-        let wanted = self.0.properties.integer(&server::NUM_REPLICA_ALTER_LOG_DIRS_THREADS);
-        let movers = wanted.and_then(|count| usize::try_from(count).ok()).unwrap_or(self.dirs().len());
+        let configured = self.0.properties.integer(&server::NUM_REPLICA_ALTER_LOG_DIRS_THREADS);
+        let movers = configured.and_then(|count| usize::try_from(count).ok()).unwrap_or(self.dirs().len());
         for _ in 0..movers {
             let (partitions, stop) = (self.clone(), stop.clone());
             let move_logs = async move {
                 while !stop.is_cancelled() {
-                    let turn = partitions.clone();
+                    let worker = partitions.clone();
                     let is_idle = partitions.0.moves.moving().is_empty();
-                    let done = || task::spawn_blocking(task::noted("log mover", move || turn.move_on()));
+                    let done = || task::spawn_blocking(task::noted("log mover", move || worker.move_on()));
                     if !is_idle && done().await.unwrap_or(false) {
                         continue;
                     }
@@ -134,12 +138,12 @@ impl Partitions {
         }
     }
 
-    /// One turn of everything that is under way. Yields whether a copy lacks more.
+    /// Runs one step of every move. Returns true if any copy is still behind.
     pub(super) fn move_on(&self) -> bool {
         let moving: Vec<(Key, Move)> =
             self.0.moves.moving().iter().map(|(key, it)| (*key, it.clone())).collect();
         let mut has_more = false;
-        for (key, Move { partition, is_told }) in moving {
+        for (key, Move { partition, is_told: is_reported }) in moving {
             let Some(target) = partition.future_dir() else {
                 self.0.moves.moving().remove(&key);
                 continue;
@@ -159,7 +163,7 @@ impl Partitions {
                 }
                 Step::CaughtUp(bytes) => {
                     self.0.moves.throttle.record(bytes);
-                    self.settle(&partition, &target, is_told)
+                    self.settle(&partition, &target, is_reported)
                 }
                 Step::Idle => Ok(()),
             });
@@ -170,21 +174,21 @@ impl Partitions {
         has_more
     }
 
-    /// Tells the controller of a complete copy, or lets it take the place of its log when that is known.
-    fn settle(&self, partition: &Arc<Partition>, target: &LogDir, is_told: bool) -> Result<(), StorageError> {
+    /// Reports a caught-up copy to the controller. Once the metadata shows the target directory, replaces the log with the copy.
+    fn settle(&self, partition: &Arc<Partition>, target: &LogDir, is_reported: bool) -> Result<(), StorageError> {
         let key = (partition.topic_id, partition.index);
         let image = self.0.hosted.load().image.clone();
         let assigned = image.partition(&partition.topic, partition.index);
         if assigned.and_then(|assigned| assigned.directory(self.0.node_id)) != Some(target.id) {
-            if !is_told {
+            if !is_reported {
                 // A log that moved away from the target must not reappear there after a power loss.
                 self.0.disk.sync_dir(&target.folder).map_err(|source| StorageError::Io {
-                    action: "sync folder",
+                    action: "sync directory",
                     path: target.folder.clone(),
                     source,
                 })?;
             }
-            if !is_told && let Some(moving) = self.0.moves.moving().get_mut(&key) {
+            if !is_reported && let Some(moving) = self.0.moves.moving().get_mut(&key) {
                 moving.is_told = true;
                 self.0.assignments.submit(key, target.id);
             }
@@ -195,7 +199,7 @@ impl Partitions {
         if partition.future_dir().is_none_or(|dir| !std::ptr::eq(&*dir, target)) {
             return Ok(());
         }
-        // After a crash the copy must find its own lines, and none of an earlier log of its name.
+        // After a crash, the checkpoint lines must describe the copy and not an earlier log with the same name.
         target.checkpoints().update(&File::ALL, partition);
         target.checkpoints().set(File::RecoveryPoints, &partition.key, Offset::ZERO);
         target.write_checkpoints(&*self.0.disk, &File::ALL)?;
@@ -209,7 +213,7 @@ impl Partitions {
         self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)
     }
 
-    /// The next turn repeats a step that was undone. Any other failure ends the move.
+    /// Handles a failed move step. A transient failure is retried in the next step; any other failure cancels the move.
     fn move_failed(&self, partition: &Partition, error: &StorageError) {
         let path = match error {
             StorageError::Io { path, .. } => path.as_path(),
@@ -220,7 +224,7 @@ impl Partitions {
             dir.health.report(error);
         }
         if partition.future_dir().is_some() && (!error.is_transient() || partition.is_future_closed()) {
-            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "move to another log directory ends");
+            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cancelling the move to another log directory");
             let _changes = self.0.lock_changes();
             self.0.cancel_move(partition);
         }
@@ -240,10 +244,10 @@ impl Inner {
         if self.dirs.all().iter().any(|dir| !dir.is_online()) {
             return Err(ErrorCode::KafkaStorageError);
         }
-        let folder = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
-        self.begin_move(partition, dir, &folder).map_err(|error| {
+        let path = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
+        self.begin_move(partition, dir, &path).map_err(|error| {
             if !dir.health.report(&error) {
-                tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot begin to move");
+                tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot start the move to another log directory");
             }
             ErrorCode::KafkaStorageError
         })
@@ -253,25 +257,25 @@ impl Inner {
         &self,
         partition: &Arc<Partition>,
         dir: &Arc<LogDir>,
-        folder: &Path,
+        path: &Path,
     ) -> Result<(), StorageError> {
-        let begun = partition.begin_move(&self.disk, dir, folder);
-        begun.inspect_err(|_| self.condemn(&partition.key, dir, (folder, 0)))?;
+        let begun = partition.begin_move(&self.disk, dir, path);
+        begun.inspect_err(|_| self.condemn(&partition.key, dir, (path, 0)))?;
         dir.takes_log();
         let moving = Move { partition: partition.clone(), is_told: false };
         self.moves.moving().insert((partition.topic_id, partition.index), moving);
         Ok(())
     }
 
-    /// Ends a move, and removes the copy; the controller is told again where the log is.
+    /// Cancels a move and deletes the copy. If the target was already reported, reports the log's current directory again.
     pub(super) fn cancel_move(&self, partition: &Partition) {
         let key = (partition.topic_id, partition.index);
         let moving = self.moves.moving().remove(&key);
-        partition.end_move(|dir, folder| {
+        partition.end_move(|dir, path| {
             dir.loses_log();
             dir.checkpoints().remove(&partition.key);
             if dir.is_online() {
-                self.condemn(&partition.key, dir, (folder, partition.file_delete_delay_ms()));
+                self.condemn(&partition.key, dir, (path, partition.file_delete_delay_ms()));
             }
         });
         if moving.is_some_and(|moving| moving.is_told) {
@@ -280,57 +284,57 @@ impl Inner {
     }
 
     /// Deletes a copy. Its name is unique, so it can be removed even if it cannot be renamed.
-    fn condemn(&self, key: &PartitionKey, dir: &LogDir, (folder, delay_ms): (&Path, i64)) {
+    fn condemn(&self, key: &PartitionKey, dir: &LogDir, (path, delay_ms): (&Path, i64)) {
         let renamed = dir.folder.join(key.deleted_folder(Uuid::new_v4()));
-        match self.disk.rename(folder, &renamed) {
+        match self.disk.rename(path, &renamed) {
             Ok(()) => self.condemned.add(renamed, delay_ms),
             Err(_) => {
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
-                self.condemned.add(folder.to_owned(), 0);
+                self.condemned.add(path.to_owned(), 0);
             }
         }
     }
 
-    /// Goes on with the copies that the start found.
+    /// Resumes the moves whose copies were found at startup.
     pub(super) fn resume_moves(&self, hosted: &Hosted) {
         for dir in self.dirs.online() {
-            for (key, folder) in dir.take_futures() {
+            for (key, path) in dir.take_futures() {
                 let topic = hosted.by_name.get(key.topic.as_str());
                 let partition = topic.and_then(|topic| topic.get(&key.index));
-                let is_copy = |partition: &&Arc<Partition>| self.is_copy(partition, dir, &folder);
+                let is_copy = |partition: &&Arc<Partition>| self.is_copy(partition, dir, &path);
                 match partition.filter(is_copy) {
-                    Some(partition) => self.resume_move(partition, dir, folder),
-                    None if self.may_be_only_copy(hosted, &key, &folder) => {
+                    Some(partition) => self.resume_move(partition, dir, path),
+                    None if self.may_be_only_copy(hosted, &key, &path) => {
                         dir.has_stale_copy.store(true, Ordering::Relaxed)
                     }
-                    None => self.condemn(&key, dir, (&folder, 0)),
+                    None => self.condemn(&key, dir, (&path, 0)),
                 }
             }
         }
     }
 
     /// Whether a copy may belong to a replica of this broker whose log is not open.
-    fn may_be_only_copy(&self, hosted: &Hosted, key: &PartitionKey, folder: &Path) -> bool {
+    fn may_be_only_copy(&self, hosted: &Hosted, key: &PartitionKey, path: &Path) -> bool {
         let Some(topic) = hosted.image.topic(&key.topic) else { return false };
         let is_open = hosted.by_id.get(&topic.id).is_some_and(|it| it.contains_key(&key.index));
-        let is_of_topic = || dir::read_topic_id(&*self.disk, folder).map_or(true, |id| id == Some(topic.id));
-        !is_open && self.assignment(&hosted.image, &(topic.id, key.index)).is_some() && is_of_topic()
+        let has_same_topic_id = || dir::read_topic_id(&*self.disk, path).map_or(true, |id| id == Some(topic.id));
+        !is_open && self.assignment(&hosted.image, &(topic.id, key.index)).is_some() && has_same_topic_id()
     }
 
-    fn is_copy(&self, partition: &Arc<Partition>, dir: &LogDir, folder: &Path) -> bool {
-        let topic_id = dir::read_topic_id(&*self.disk, folder).ok().flatten();
+    fn is_copy(&self, partition: &Arc<Partition>, dir: &LogDir, path: &Path) -> bool {
+        let topic_id = dir::read_topic_id(&*self.disk, path).ok().flatten();
         topic_id == Some(partition.topic_id) && !partition.is_in(dir) && partition.future_dir().is_none()
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, dir: &Arc<LogDir>, found: PathBuf) {
-        let is_whole = dir.closed_all_logs && partition.dir().closed_all_logs;
-        let mut folder = found;
-        if !is_whole {
-            // After a crash nobody knows whether the two are the same as far as they go.
-            self.condemn(&partition.key, dir, (&folder, 0));
-            folder = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
+        let is_consistent = dir.closed_all_logs && partition.dir().closed_all_logs;
+        let mut path = found;
+        if !is_consistent {
+            // After a crash, the copy may no longer be a prefix of the log.
+            self.condemn(&partition.key, dir, (&path, 0));
+            path = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
         }
-        if let Err(error) = self.begin_move(partition, dir, &folder) {
+        if let Err(error) = self.begin_move(partition, dir, &path) {
             dir.health.report(&error);
             tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot resume the move; the log stays in its directory");
         }

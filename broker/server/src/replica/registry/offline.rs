@@ -1,18 +1,19 @@
-//! Replicas of this broker that do not serve, and their reports to the controller. [`super::reopen`] brings them back.
+//! The offline replicas of this broker and their reports to the controller. [`super::reopen`] brings them back online.
 //!
-//! | state | cause | the controller is told | ends |
+//! | state | cause | report to the controller | state ends |
 //! |---|---|---|---|
 //! | not created | a new log could not be created | [`CLOSED`], if another replica can lead | when a retry succeeds |
 //! | unopened | recovery failed, or the log may be in a failed directory | [`CLOSED`] | when a retry succeeds |
-//! | closed | a change failed and was not undone | [`CLOSED`] | as unopened, once the metadata shows the report |
-//! | incomplete | the log ends below its high watermark, or lost batches to damage | [`INCOMPLETE`] | once the metadata shows the report, and see below |
+//! | closed | a change failed and was not undone | [`CLOSED`] | when the metadata shows the report and a retry succeeds |
+//! | incomplete | the log ends below its high watermark, or lost batches to corruption | [`INCOMPLETE`] | when the metadata shows the report (see below) |
 //!
-//! A closed replica waits for the metadata because it must not lead again in the same epoch: its log and its pending ISR
-//! change are no longer the same. An incomplete one keeps its stored high watermark or its marker file until then, so the next
-//! start finds the loss too.
+//! A closed replica waits for the metadata because it must not lead again in the same epoch: its log may have changed and its
+//! pending ISR change is lost. An incomplete replica keeps its stored high watermark or its marker file until then, so that the
+//! next startup also detects the loss.
 //!
-//! A power loss takes unsynced records from any replica, so the controller's rules for an unclean shutdown decide who leads
-//! then. After any other loss the replica also waits for a leader while another replica can have the records.
+//! A power loss can remove unsynced records from any replica, so in that case the controller's unclean shutdown handling chooses
+//! the leader. After any other loss, the replica also waits until there is a leader, as long as another replica may have the
+//! records.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -28,7 +29,7 @@ use super::{Hosted, Inner, LogDir, lost};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
-/// The most turns between two attempts to open a log.
+/// Maximum number of retry intervals between two attempts to open a log.
 const RETRY_TURNS_MAX: u32 = 30;
 
 pub(super) struct OfflineReplica {
@@ -37,10 +38,10 @@ pub(super) struct OfflineReplica {
     pub(super) state: State,
     /// `None` for a log that is to be created.
     pub(super) recovery: Option<Recovery>,
-    /// Failures in a row, including those of a log that opened and was closed again soon.
+    /// Number of consecutive failures, including cases in which the log opened but was closed again soon.
     pub(super) failures: u32,
     pub(super) turns_to_wait: u32,
-    /// A retry is running, without the lock of changes. The replica must not be deleted meanwhile.
+    /// True while a retry runs without the `changes` lock. The replica must not be deleted during that time.
     pub(super) is_opening: bool,
     /// The metadata has shown the report of an incomplete log.
     was_reported: bool,
@@ -61,8 +62,8 @@ impl OfflineReplica {
         recovery: Option<Recovery>,
         failures: u32,
     ) -> Self {
-        let turns_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TURNS_MAX);
-        Self { key, dir, state, recovery, failures, turns_to_wait, is_opening: false, was_reported: false }
+        let ticks_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TURNS_MAX);
+        Self { key, dir, state, recovery, failures, turns_to_wait: ticks_to_wait, is_opening: false, was_reported: false }
     }
 }
 
@@ -71,7 +72,7 @@ impl Inner {
         self.offline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in the result of opening or creating a log. A log that cannot serve is offline from now on.
+    /// Handles the result of opening or creating a log. Returns the partition if it can serve; otherwise records it as offline.
     pub(super) fn serve_or_take_offline(
         &self,
         log: &LogToOpen<'_>,
@@ -92,13 +93,13 @@ impl Inner {
                     log_end,
                     "log has lost committed records; reporting it to the controller"
                 );
-                // The next start must find the loss too. The periodic work repeats a failed write.
+                // The next startup must also detect the loss. The periodic checkpoint task retries a failed write.
                 log.dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]).ok();
                 State::Incomplete(Arc::new(partition))
             }
             Err(error) => {
-                let of_storage = error.downcast_ref::<StorageError>();
-                if of_storage.is_none_or(|error| !log.dir.health.report(error)) {
+                let storage_error = error.downcast_ref::<StorageError>();
+                if storage_error.is_none_or(|error| !log.dir.health.report(error)) {
                     let error = format!("{error:#}");
                     tracing::error!(
                         topic = key.topic,
@@ -108,10 +109,11 @@ impl Inner {
                     );
                 }
                 if let Some(recovery) = &mut recovery {
-                    // The attempt may have changed the files, and a person may change them before the next one.
+                    // The failed attempt may have changed the files, and an administrator may change them before the next
+                    // attempt.
                     (recovery.is_clean, recovery.has_topic_id) = (false, false);
-                    // A check of the whole log truncates it at the damage, so another replica must have the records.
-                    recovery.checks_whole_log = matches!(of_storage, Some(StorageError::Corrupt { .. }))
+                    // Checking the whole log truncates it at the corruption, so another replica must have the records.
+                    recovery.checks_whole_log = matches!(storage_error, Some(StorageError::Corrupt { .. }))
                         && log.assigned().is_some_and(|it| lost::others_count(self.node_id, it));
                 }
                 if recovery.is_some() { State::Unopened } else { State::NotCreated }
@@ -142,7 +144,7 @@ impl Inner {
         self.offline().insert((partition.topic_id, partition.index), replica);
     }
 
-    /// Keeps a replica offline whose log may be in the directory `failed`.
+    /// Keeps a replica offline because its log may be in the directory `failed`.
     pub(super) fn await_directory(&self, topic_id: TopicId, key: PartitionKey, failed: &Arc<LogDir>) {
         failed.takes_log();
         let id = (topic_id, key.index);
@@ -152,7 +154,7 @@ impl Inner {
         );
     }
 
-    /// Deletes the offline replicas that `image` no longer places on this broker.
+    /// Deletes the offline replicas that `image` no longer assigns to this broker.
     pub(super) fn forget_unassigned(&self, image: &MetadataImage) {
         let is_gone = |id: &Key, replica: &mut OfflineReplica| {
             !replica.is_opening && self.assignment(image, id).is_none()
@@ -169,7 +171,7 @@ impl Inner {
     pub(super) fn report_offline(&self, image: &MetadataImage) {
         for (id, replica) in self.offline().iter_mut() {
             let Some((_, assigned)) = self.assignment(image, id) else { continue };
-            // The controller learns of a failed directory from the heartbeats, but the metadata may name another one.
+            // Heartbeats already report a failed directory, but the metadata may assign the replica to a different one.
             let is_named = |dir: &Arc<LogDir>| assigned.directory(self.node_id) == Some(dir.id);
             if !replica.dir.is_online() && !self.dirs.online().any(is_named) {
                 continue;
@@ -223,17 +225,18 @@ impl Inner {
             || match replica.state {
                 State::NotCreated => true,
                 State::Unopened | State::Closed => matches!(directory, Some(CLOSED | INCOMPLETE)),
-                // An unclean election by a person replaces the report with a directory.
+                // A manual unclean election replaces the report with a directory id.
                 State::Incomplete(_) => directory == Some(INCOMPLETE) || replica.was_reported,
             }
     }
 
-    /// The controller keeps [`LOST`] for a replica outside of the ISR, whatever its broker reports.
+    /// Returns true if the metadata marks this replica as [`LOST`]. The controller keeps that value for a replica outside the
+    /// ISR, regardless of the broker's reports.
     fn is_lost(&self, assigned: &PartitionImage) -> bool {
         assigned.directory(self.node_id) == Some(LOST) && !assigned.isr.contains(&self.node_id)
     }
 
-    /// The metadata of a partition that has a replica on this broker.
+    /// Returns the metadata of a partition if it has a replica on this broker.
     pub(super) fn assignment<'a>(
         &self,
         image: &'a MetadataImage,

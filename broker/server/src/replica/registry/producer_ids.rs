@@ -1,7 +1,7 @@
-//! Producer ids for the producers of this broker, from blocks that the controller hands out.
+//! Allocates producer ids from blocks that the controller assigns to this broker.
 //!
-//! A block is asked for when the last id is gone. Callers that find nothing at the same time ask each for a block and
-//! share what is left over, so nobody waits for another. Ids of a block that a crash ends are never used.
+//! A new block is requested when no ids are left. Concurrent callers each request their own block, so that none waits for
+//! another, and the unused ids are shared. Ids left in a block at a crash are never used.
 
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
@@ -12,10 +12,10 @@ use milena_protocol::{ErrorCode, ProducerId};
 use super::Partitions;
 use crate::rpc::controller_channel::ControllerChannel;
 
-/// Blocks kept for later; a stampede's surplus beyond that is dropped.
+/// Maximum number of stored blocks. Extra blocks from a burst of concurrent requests are dropped.
 const BLOCKS_KEPT_MAX: usize = 16;
 
-/// Ids that were given to this broker and to no producer yet.
+/// Ids that are assigned to this broker but not yet to a producer.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds(Mutex<Vec<Range<i64>>>);
 
@@ -40,7 +40,7 @@ impl ProducerIds {
 }
 
 impl Partitions {
-    /// An id that no producer of the cluster has had. `broker_epoch` is the epoch of this broker.
+    /// Returns an id that no producer of the cluster has used. `broker_epoch` is the epoch of this broker.
     pub(crate) async fn next_producer_id(
         &self,
         controller: &ControllerChannel,
@@ -49,15 +49,15 @@ impl Partitions {
         if let Some(id) = self.0.producer_ids.take() {
             return Ok(id);
         }
-        // Clients retry this one.
+        // Clients retry after this error.
         const LATER: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
         let request = AllocateProducerIdsRequest { broker_id: self.0.node_id.0, broker_epoch };
         let block = controller.send(&request).await.map_err(|error| {
-            tracing::warn!(%error, "no producer ids");
+            tracing::warn!(%error, "cannot allocate producer ids");
             LATER
         })?;
         if block.error_code != 0 || block.producer_id_len < 1 {
-            tracing::warn!(code = %ErrorCode::from(block.error_code), "no producer ids");
+            tracing::warn!(code = %ErrorCode::from(block.error_code), "cannot allocate producer ids");
             return Err(LATER);
         }
         let first = block.producer_id_start;
@@ -77,9 +77,9 @@ mod tests {
         let ids = ProducerIds::default();
         ids.keep(5..7);
         ids.keep(100..101);
-        let mut given: Vec<i64> = std::iter::from_fn(|| ids.take()).map(|id| id.0).collect();
-        given.sort_unstable();
-        assert_eq!(given, [5, 6, 100]);
+        let mut ids_taken: Vec<i64> = std::iter::from_fn(|| ids.take()).map(|id| id.0).collect();
+        ids_taken.sort_unstable();
+        assert_eq!(ids_taken, [5, 6, 100]);
         assert_eq!(ids.take(), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The start: opens every log at once.
+//! Log recovery at startup: opens all logs in parallel.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -24,17 +24,17 @@ use crate::metrics::StorageMetrics;
 use crate::replica::partition::log_of_future;
 use crate::runtime::task::{self, in_parallel};
 
-/// The metadata log, which is the quorum's.
+/// The topic of the metadata log, which the quorum manages.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Ending of the folder of a log that the metadata does not know.
+/// Directory name suffix for a log that is not in the metadata.
 const STRAY_SUFFIX: &str = "-stray";
-/// Between two lines about the progress.
+/// Minimum interval between two progress log lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The directory in which the start found a log, and how to open it.
+/// The directory in which a log was found at startup, and how to open the log.
 type FoundLog = (Arc<LogDir>, Recovery);
 
-/// How far the start came.
+/// Tracks and logs the recovery progress.
 struct Progress<'a> {
     metrics: &'a StorageMetrics,
     logs: usize,
@@ -74,7 +74,7 @@ impl<'a> Progress<'a> {
 }
 
 impl Partitions {
-    /// Opens the logs of every partition that `image` places here, after a crash with repair. To be called once, before
+    /// Opens the logs of all partitions that `image` assigns to this broker, repairing them after a crash. Call it once, before
     /// the first `apply`.
     pub(crate) async fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
         let (partitions, image) = (self.clone(), image.clone());
@@ -82,14 +82,15 @@ impl Partitions {
     }
 }
 
-/// Such an error says nothing about a directory, which would stay offline for the whole run.
+/// Returns true if the process ran out of file descriptors. Such an error must not fail a directory, which would stay offline for
+/// the whole run.
 fn is_out_of_files(error: &anyhow::Error) -> bool {
     let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
     causes.any(|cause| matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE)))
 }
 
 impl Inner {
-    /// Threads that open or close logs.
+    /// Returns the number of threads that open or close logs.
     pub(super) fn threads(&self) -> usize {
         let threads = self.live.current().int(&log::NUM_RECOVERY_THREADS_PER_DATA_DIR);
         usize::try_from(threads).unwrap_or(1).max(1)
@@ -115,7 +116,8 @@ impl Inner {
         hosted.partitions().for_each(|partition| self.report_directory(image, partition));
         self.report_offline(image);
         for dir in self.dirs.online().filter(|dir| !dir.has_notes()) {
-            // These files tell a log that is gone from one that never existed. The periodic work repeats a failed write.
+            // These files distinguish a lost log from one that never existed. The periodic checkpoint task retries a failed
+            // write.
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
         self.hosted.store(Arc::new(hosted));
@@ -126,7 +128,7 @@ impl Inner {
         Ok(())
     }
 
-    /// The logs that the directories hold and the new ones. Only their checkpoint lines and those of lost logs remain.
+    /// Returns the existing and the new logs to open. Removes all checkpoint lines except those of existing and lost logs.
     fn logs_to_open<'a>(&self, image: &'a MetadataImage) -> anyhow::Result<Vec<LogToOpen<'a>>> {
         let found = self.known_logs(image)?;
         let mut logs = Vec::new();
@@ -154,14 +156,14 @@ impl Inner {
             image.topic(&key.topic).is_some_and(|topic| self.is_missing(&(topic.id, key.index)))
         };
         for dir in self.dirs.online() {
-            let is_here = |key: &PartitionKey| found.get(key).is_some_and(|(home, _)| Arc::ptr_eq(home, dir));
+            let is_here = |key: &PartitionKey| found.get(key).is_some_and(|(log_dir, _)| Arc::ptr_eq(log_dir, dir));
             dir.checkpoints().retain(|key| is_here(key) || is_lost(key));
         }
         Ok(logs)
     }
 
-    /// The logs of the image that are in the directories, and what the files beside them say. A directory that cannot be
-    /// looked into goes offline, unless it is the only one.
+    /// Finds the logs of the image in the directories, with their recovery settings. An unreadable directory goes offline; if it
+    /// is the only directory, this function fails.
     fn known_logs(&self, image: &MetadataImage) -> anyhow::Result<HashMap<PartitionKey, FoundLog>> {
         let mut all = HashMap::new();
         for dir in self.dirs.online() {
@@ -187,14 +189,14 @@ impl Inner {
         Ok(all)
     }
 
-    /// A copy becomes the log if the metadata names its directory and no directory can have the log.
+    /// Promotes a copy to be the log if the metadata assigns the copy's directory and no directory can hold the original log.
     fn adopt_futures(
         &self,
         image: &MetadataImage,
         dir: &Arc<LogDir>,
         all: &mut HashMap<PartitionKey, FoundLog>,
     ) -> anyhow::Result<()> {
-        for (key, folder) in dir.take_futures() {
+        for (key, path) in dir.take_futures() {
             let partition = image.partition(&key.topic, key.index);
             let assigned = partition.and_then(|partition| partition.directory(self.node_id));
             // The report of an offline replica has replaced the directory in the metadata.
@@ -202,33 +204,33 @@ impl Inner {
             let topic_id = image.topic(&key.topic).map(|topic| topic.id);
             if all.contains_key(&key)
                 || !may_be_named
-                || dir::read_topic_id(&*self.disk, &folder)? != topic_id
+                || dir::read_topic_id(&*self.disk, &path)? != topic_id
             {
-                dir.found_future(key, folder);
+                dir.found_future(key, path);
                 continue;
             }
             if let (Some(topic_id), Some(failed)) =
                 (topic_id, self.dirs.all().iter().find(|dir| !dir.is_online()))
             {
-                // The log may come back with its directory, and it can have more records than the copy.
+                // The original log may return with its directory, and it may have more records than the copy.
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.await_directory(topic_id, key, failed);
                 continue;
             }
             let target = dir.folder.join(key.to_string());
-            tracing::warn!(log = %key, folder = %target.display(), "a copy takes the place of its log, which is gone");
-            // The log can have had later records, so the copy counts as incomplete whatever its end.
+            tracing::warn!(log = %key, path = %target.display(), "log is missing; replacing it with the copy from an unfinished move");
+            // The original log may have had later records, so the copy counts as incomplete regardless of its end offset.
             dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
             dir.write_checkpoints(&*self.disk, &File::ALL)?;
-            self.disk.rename(&folder, &target).with_context(|| format!("rename {}", folder.display()))?;
+            self.disk.rename(&path, &target).with_context(|| format!("rename {}", path.display()))?;
             let has_kept_writes = dir.has_kept_writes(self.was_recovered(image, &key));
             all.insert(key, (dir.clone(), Recovery { has_kept_writes, ..Recovery::default() }));
         }
         Ok(())
     }
 
-    /// One of two logs of a partition: the only one of its topic, or the one where its record says it is. The other one is
-    /// set aside.
+    /// Chooses between two logs of one partition: the only one with the right topic id, or else the one in the directory that the
+    /// metadata assigns. The other log is moved aside.
     fn choose(
         &self,
         image: &MetadataImage,
@@ -243,28 +245,28 @@ impl Inner {
         let partition = image.partition(&key.topic, key.index);
         let assigned = partition.and_then(|partition| partition.directory(self.node_id));
         let are_of_other_topics = [is_of_other_topic(&found[0])?, is_of_other_topic(&found[1])?];
-        let place = match are_of_other_topics {
+        let position = match are_of_other_topics {
             [_, true] => Some(0),
             [true, false] => Some(1),
             [false, false] => found.iter().position(|(dir, _)| Some(dir.id) == assigned),
         };
-        let folders = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
-        let place = place.with_context(|| format!("the log of {key} is in {}, remove one", folders()))?;
-        let other = &found[1 - place].0;
-        let folder = other.folder.join(key.to_string());
-        if are_of_other_topics[1 - place] {
-            self.set_aside_unless_full(other, key, &folder)?;
+        let dir_names = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
+        let position = position.with_context(|| format!("the log of {key} is in {}, remove one", dir_names()))?;
+        let other = &found[1 - position].0;
+        let path = other.folder.join(key.to_string());
+        if are_of_other_topics[1 - position] {
+            self.set_aside_unless_full(other, key, &path)?;
         } else {
-            // A later start may not be able to tell the two apart.
-            match self.set_aside(other, key, &folder) {
+            // This must succeed, because a later startup may be unable to distinguish the two logs.
+            match self.set_aside(other, key, &path) {
                 Err(error) if error.is_full() => {
-                    dir::remove_derived_files(&*self.disk, &folder)?;
-                    self.set_aside(other, key, &folder)?;
+                    dir::remove_derived_files(&*self.disk, &path)?;
+                    self.set_aside(other, key, &path)?;
                 }
                 renamed => renamed?,
             }
         }
-        Ok(found[place].clone())
+        Ok(found[position].clone())
     }
 
     fn known_logs_in(
@@ -272,15 +274,15 @@ impl Inner {
         dir: &LogDir,
         image: &MetadataImage,
     ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
-        let (disk, folder) = (&*self.disk, &dir.folder);
-        let mut checkpoints = Checkpoints::read(disk, folder)?;
-        let sizes = dir::read_log_sizes(disk, folder)?;
+        let (disk, path) = (&*self.disk, &dir.folder);
+        let mut checkpoints = Checkpoints::read(disk, path)?;
+        let sizes = dir::read_log_sizes(disk, path)?;
         let found = self.sort_folders(dir, image)?;
         let has_high_watermarks = !checkpoints.was_absent(File::HighWatermarks);
         dir.remember(has_high_watermarks.then(|| checkpoints.offsets(File::HighWatermarks)).as_ref(), &found);
         let recovery = |key: PartitionKey| {
-            // Opening the log repeats a failed read, and handles its error.
-            let stored_id = dir::read_topic_id(disk, &folder.join(key.to_string())).ok().flatten();
+            // If this read fails, opening the log repeats it and handles the error.
+            let stored_id = dir::read_topic_id(disk, &path.join(key.to_string())).ok().flatten();
             let has_topic_id = stored_id == image.topic(&key.topic).map(|topic| topic.id);
             if stored_id.is_some() && !has_topic_id {
                 checkpoints.remove(&key);
@@ -300,8 +302,8 @@ impl Inner {
         Ok(found)
     }
 
-    /// Tells apart the folders of the directory: logs of the image stay and are returned, half-deleted ones are removed,
-    /// others are set aside.
+    /// Classifies the subdirectories of a log directory. Returns the logs of the image, schedules partly deleted logs for
+    /// removal, and moves unknown logs aside.
     fn sort_folders(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<Vec<PartitionKey>> {
         let mut known = Vec::new();
         let mut deleted = Vec::new();
@@ -309,28 +311,28 @@ impl Inner {
             self.disk.list(&dir.folder).with_context(|| format!("list {}", dir.folder.display()))?;
         for entry in entries {
             if !entry.is_dir {
-                // A file in the place of a log: the log cannot be opened, and may come back.
+                // A file has the name of a log. Keep the log as known: it cannot be opened now, but it may be restored.
                 let key = PartitionKey::of_folder(&entry.name);
                 known.extend(key.filter(|key| self.is_replica(image, key)));
                 continue;
             }
-            let folder = dir.folder.join(&entry.name);
+            let path = dir.folder.join(&entry.name);
             if entry.name.ends_with(DELETED_SUFFIX) {
-                deleted.push(folder);
+                deleted.push(path);
                 continue;
             }
             if let Some(key) = log_of_future(&entry.name).and_then(PartitionKey::of_folder) {
-                dir.found_future(key, folder);
+                dir.found_future(key, path);
                 continue;
             }
             match PartitionKey::of_folder(&entry.name) {
                 Some(key) if key.topic == METADATA_TOPIC => {}
                 Some(key) if self.is_replica(image, &key) => known.push(key),
-                Some(key) => self.set_aside_unless_full(dir, &key, &folder)?,
+                Some(key) => self.set_aside_unless_full(dir, &key, &path)?,
                 None => {}
             }
         }
-        deleted.into_iter().for_each(|folder| self.condemned.add(folder, 0));
+        deleted.into_iter().for_each(|path| self.condemned.add(path, 0));
         Ok(known)
     }
 
@@ -339,35 +341,38 @@ impl Inner {
         partition.is_some_and(|partition| partition.replicas.contains(&self.node_id))
     }
 
-    /// With eligible leader replicas, a power loss takes a replica out of them and the ISR until it is recovered.
+    /// Returns true if the log was recovered after the last power loss. With eligible leader replicas (ELR) enabled, a power loss
+    /// removes a replica from the ELR and the ISR until it has recovered.
     fn was_recovered(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
         image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
             && image.partition(&key.topic, key.index).is_some_and(|it| is_electable(self.node_id, it))
     }
 
-    /// A full directory must open. The next start, or a new log of this name there, repeats the rename.
+    /// Like `set_aside`, but ignores a full disk, because a full directory must still open. The rename is retried at the next
+    /// startup or when a log with this name is created.
     fn set_aside_unless_full(
         &self,
         dir: &LogDir,
         key: &PartitionKey,
-        folder: &Path,
+        path: &Path,
     ) -> Result<(), StorageError> {
-        match self.set_aside(dir, key, folder) {
+        match self.set_aside(dir, key, path) {
             Err(error) if error.is_full() => Ok(()),
             renamed => renamed,
         }
     }
 
-    /// Kafka deletes such logs; here an operator's mistake with volumes must not cost data.
+    /// Renames an unknown log to a `-stray` directory. Kafka deletes such logs; Milena keeps them so that a wrongly mounted
+    /// volume does not lose data.
     pub(super) fn set_aside(
         &self,
         dir: &LogDir,
         key: &PartitionKey,
-        folder: &Path,
+        path: &Path,
     ) -> Result<(), StorageError> {
         let target = dir.folder.join(format!("{key}.{}{STRAY_SUFFIX}", Uuid::new_v4().simple()));
-        tracing::warn!(log = %key, folder = %target.display(), "set aside a log that the metadata does not know");
-        let failed = |source| StorageError::Io { action: "rename", path: folder.to_owned(), source };
-        self.disk.rename(folder, &target).map_err(failed)
+        tracing::warn!(log = %key, path = %target.display(), "moving aside a log that is not in the metadata");
+        let failed = |source| StorageError::Io { action: "rename", path: path.to_owned(), source };
+        self.disk.rename(path, &target).map_err(failed)
     }
 }

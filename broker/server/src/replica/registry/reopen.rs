@@ -1,7 +1,7 @@
-//! The periodic work after failures: takes closed logs offline, probes full directories, and opens offline logs again.
+//! Periodic failure handling: takes closed logs offline, probes full directories, and reopens offline logs.
 //!
-//! Recovery can take long, so it runs apart from the reports and without the lock of changes. No log is created under the
-//! name of one that is being opened.
+//! Recovery can be slow, so it runs in a different task than the reports, without the `changes` lock. No log is created under the
+//! name of a log that is being opened.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,7 +41,7 @@ impl Partitions {
         });
     }
 
-    /// One turn of retries: opens the offline logs whose back-off has ended. Blocks.
+    /// Runs one round of retries: opens the offline logs whose backoff has expired. Blocks.
     pub(super) fn reopen_logs(&self) {
         let mut due = Vec::new();
         for (id, replica) in self.0.offline().iter_mut() {
@@ -83,7 +83,7 @@ impl Inner {
         self.offline().values().any(|replica| replica.is_opening && replica.key == *key)
     }
 
-    /// Changes the hosted partitions, then brings the offline replicas in line with their image, and publishes the result.
+    /// Applies `change` to the hosted partitions, updates the offline replicas to match the image, and publishes the result.
     pub(super) fn change_hosted(&self, change: impl FnOnce(&mut Hosted)) {
         let _changes = self.lock_changes();
         let mut hosted = Hosted::clone(&self.hosted.load());
@@ -98,7 +98,7 @@ impl Inner {
         }
     }
 
-    /// Lets the incomplete logs serve that may return, with one write of the checkpoints for all of them.
+    /// Brings the incomplete logs that may return back online, with one checkpoint write for all of them.
     fn accept_incomplete(&self, hosted: &mut Hosted) {
         let mut accepted = Vec::new();
         for (id, replica) in self.offline().iter() {
@@ -110,7 +110,7 @@ impl Inner {
                 accepted.push(partition.clone());
             }
         }
-        // After a failed write the log stays offline until the next turn.
+        // After a failed write, the log stays offline until the next attempt.
         let is_stored =
             |it: &Arc<Partition>| it.forget_lost_batches().is_ok() && self.lower_checkpoints(it).is_ok();
         for partition in accepted.into_iter().filter(is_stored) {
@@ -119,7 +119,8 @@ impl Inner {
         }
     }
 
-    /// The metadata and the directory may have changed since the log was opened.
+    /// Puts a reopened partition back into service. Checks the metadata and the directory again, because they may have changed
+    /// while the log was opened.
     fn return_to_service(&self, hosted: &mut Hosted, partition: Arc<Partition>) {
         let Some((topic, assigned)) = self.assignment(&hosted.image, &(partition.topic_id, partition.index))
         else {
@@ -135,10 +136,10 @@ impl Inner {
         hosted.has_reopened = true;
     }
 
-    /// Forgets the power loss of each directory whose logs all serve again.
+    /// Clears the power loss flag of each directory whose logs are all online again.
     pub(super) fn forget_power_losses(&self) {
         if !self.is_recovered.load(Ordering::Acquire) {
-            // The start has not opened all logs yet.
+            // Startup has not opened all logs yet.
             return;
         }
         let is_recovered = |dir: &&Arc<LogDir>| !self.offline().values().any(|it| Arc::ptr_eq(&it.dir, dir));

@@ -1,7 +1,7 @@
-//! The clean shutdown: closes every log at once, syncs each disk once, and marks the directories.
+//! Clean shutdown: closes all logs in parallel, syncs each disk once, and writes the clean shutdown markers.
 //!
-//! If a log is offline or cannot be closed, the directory gets a marker of Milena's own. The broker then still registers as
-//! after a clean shutdown, but any version of Milena or Kafka recovers the logs from their recovery points.
+//! If a log is offline or cannot be closed, the directory gets a Milena-specific marker instead. The broker then still registers
+//! as after a clean shutdown, but any version of Milena or Kafka recovers the logs from their recovery points.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use super::checkpoints::File;
 use crate::runtime::task::{self, in_parallel};
 
 impl Partitions {
-    /// Makes every log durable and marks the directories clean. `broker_epoch` is the one of this run.
+    /// Flushes every log to disk and writes the clean shutdown markers. `broker_epoch` is the epoch of this run.
     pub(crate) async fn close(&self, broker_epoch: i64) -> anyhow::Result<()> {
         let partitions = self.clone();
         task::spawn_blocking(move || partitions.close_blocking(broker_epoch)).await.context("close logs")?
@@ -23,7 +23,7 @@ impl Partitions {
     pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
         let disk = &*self.0.disk;
         if !self.0.is_recovered.load(Ordering::Acquire) {
-            // The directories are as the run before left them.
+            // No log was opened, so restore the markers of the previous run.
             let mut marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.last_end?)));
             return Ok(
                 marked.try_for_each(|(dir, end)| end.write_as(disk, &dir.folder, dir.closed_all_logs))?
@@ -37,10 +37,10 @@ impl Partitions {
             (partition.close().is_ok(), partition)
         });
         for dir in self.dirs().iter().filter(|dir| !dir.is_online()) {
-            tracing::warn!(folder = %dir.folder.display(), "logs of a failed directory are left as they are");
+            tracing::warn!(path = %dir.folder.display(), "not closing the logs of a failed directory");
         }
         for dir in self.0.dirs.online() {
-            // One sync of the disk replaces several of every log.
+            // One sync of the whole disk replaces several syncs per log.
             disk.sync_all(&dir.folder)
                 .with_context(|| format!("sync the disk of {}", dir.folder.display()))?;
         }

@@ -1,4 +1,5 @@
-//! Topics that come and go over a disk in memory: what one leaves behind must not touch the next of its name.
+//! Tests that create and delete topics on an in-memory disk. The files of a deleted topic must not affect a new topic with the
+//! same name.
 
 use std::path::Path;
 
@@ -28,7 +29,7 @@ fn mk_image(topic_id: u128) -> MetadataImage {
     mk_image_of(TOPIC, topic_id)
 }
 
-/// One partition of a topic, which this broker leads in epoch 0.
+/// Builds an image with one partition of a topic, led by this broker in epoch 0.
 pub(crate) fn mk_image_of(topic: &'static str, topic_id: u128) -> MetadataImage {
     let topic_id = Uuid::from_u128(topic_id << 64 | 1);
     let partition = PartitionRecord {
@@ -77,8 +78,8 @@ fn configure(partition: &Partition, change: impl Fn(&mut TopicConfig)) {
 fn produce(partition: &Arc<Partition>, timestamp: Timestamp) -> Offset {
     let mut builder = BatchBuilder::default();
     builder.push(NewRecord { timestamp, value: Some(b"x"), ..NewRecord::default() });
-    let terms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
-    partition.produce(builder.build().into_bytes(), terms).unwrap().base_offset
+    let options = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+    partition.produce(builder.build().into_bytes(), options).unwrap().base_offset
 }
 
 fn read(partition: &Partition) -> Bytes {
@@ -121,7 +122,7 @@ async fn records_behind_a_loss_are_no_log_in_a_directory_that_is_new() {
     for _ in 0..3 {
         produce(&sole(&partitions), crate::replica::partition::now());
     }
-    // Of three segments a loss of power took the second.
+    // A power loss removed the second of three segments.
     let crashed = disk.crash(Survival::All);
     crashed.remove_file(&Path::new("/memory/data").join(format!("{TOPIC}-0/{:020}.log", 1))).unwrap();
     assert_eq!(sole(&open(&crashed, &image).await).log_end_offset(), Offset(1));

@@ -1,4 +1,5 @@
-//! Truncation of followers' logs. The checkpoints are lowered first, so that no crash leaves a line above the end of a log.
+//! Truncation of follower logs. The checkpoints are lowered first, so that a crash cannot leave a checkpointed offset above the
+//! log end.
 
 use std::sync::Arc;
 
@@ -18,19 +19,19 @@ pub(crate) struct Truncation {
 impl Partitions {
     /// Truncates the logs, with at most one write of the checkpoints of each directory. Returns a result for each. Blocks.
     pub(crate) fn truncate(&self, truncations: &[Truncation]) -> Vec<Result<Position, StepError>> {
-        // No checkpoint may take the earlier offsets again before the logs are truncated.
+        // The lock prevents a checkpoint from storing the old offsets again before the logs are truncated.
         let _changes = self.0.lock_changes();
-        let plan = |Truncation { partition, leader_epoch, cut }: &Truncation| {
-            let (cut, end) = partition.plan_cut(*leader_epoch, *cut)?;
+        let plan = |Truncation { partition, leader_epoch, cut: target }: &Truncation| {
+            let (target, end) = partition.plan_cut(*leader_epoch, *target)?;
             partition.dir().checkpoints().lower(&partition.key, end);
-            Ok(cut)
+            Ok(target)
         };
         let plans: Vec<_> = truncations.iter().map(plan).collect();
-        let truncate = |(truncation, cut): (&Truncation, Result<Cut, StepError>)| {
-            let (partition, cut) = (&truncation.partition, cut?);
+        let truncate = |(truncation, target): (&Truncation, Result<Cut, StepError>)| {
+            let (partition, target) = (&truncation.partition, target?);
             let written = partition.dir().write_lowered(&*self.0.disk, &partition.key);
             written.map_err(|_| StepError::Refused(partition.position()))?;
-            partition.cut(truncation.leader_epoch, cut)
+            partition.cut(truncation.leader_epoch, target)
         };
         truncations.iter().zip(plans).map(truncate).collect()
     }

@@ -1,4 +1,4 @@
-//! The replicas of this broker that do not serve or cannot append, for the metrics.
+//! Lists the replicas of this broker that do not serve or cannot append. Used by the metrics.
 //!
 //! The list is computed on demand from the open partitions, the offline replicas and the state of the log directories.
 
@@ -9,7 +9,7 @@ use super::{Inner, Partitions, key};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
-/// A replica that the metadata places on this broker, and that does not serve or cannot append.
+/// A replica that is assigned to this broker but does not serve or cannot append.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UnavailableReplica {
     pub(crate) key: PartitionKey,
@@ -19,7 +19,7 @@ pub(crate) struct UnavailableReplica {
 /// The reason why a replica is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// The log was closed after a failure and is not open again yet.
+    /// The log was closed after a failure and has not been reopened yet.
     Closed,
     /// The log cannot be recovered or created.
     CannotOpen,
@@ -27,7 +27,7 @@ pub(crate) enum Reason {
     CannotAppend,
     /// The log has lost committed records.
     Incomplete,
-    /// The log is gone and must not be created again yet.
+    /// The log is lost and must not be recreated yet.
     Missing,
     /// The log is, or may be, in a directory that has failed.
     DirectoryFailed,
@@ -36,7 +36,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    /// The value of the metric label `reason`.
+    /// Returns the value of the metric label `reason`.
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Closed => "closed",
@@ -74,7 +74,7 @@ impl Reason {
 }
 
 impl Partitions {
-    /// The unavailable replicas of this broker, ordered by topic and partition. May wait for a lock.
+    /// Returns the unavailable replicas of this broker, ordered by topic and partition. May wait for a lock.
     pub(crate) fn unavailable(&self) -> Vec<UnavailableReplica> {
         let hosted = self.0.hosted.load_full();
         let mut replicas = Vec::new();
@@ -94,10 +94,10 @@ impl Partitions {
 }
 
 impl Inner {
-    /// `None` for a log that was opened a moment ago and is about to serve.
+    /// Returns the reason for a replica that has no open log, or `None` if its log was just opened and is about to serve.
     fn reason_without_log(&self, id: &Key) -> Option<Reason> {
-        let of_offline = self.offline().get(id).map(Reason::of_offline);
-        match of_offline {
+        let offline_reason = self.offline().get(id).map(Reason::of_offline);
+        match offline_reason {
             Some(reason) => Some(reason),
             None if self.is_missing(id) => Some(Reason::Missing),
             None => self.dirs.all().iter().any(|dir| !dir.is_online()).then_some(Reason::DirectoryFailed),

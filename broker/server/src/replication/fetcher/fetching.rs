@@ -1,8 +1,9 @@
-//! The task of one fetcher: the shell around [`milena_core::fetcher::Fetcher`].
+//! The task of one fetcher. It performs the I/O for [`milena_core::fetcher::Fetcher`].
 //!
-//! It dials, fetches, does the steps, and dials anew when the connection is gone, after a pause that grows to
-//! `replica.fetch.backoff.ms`. A fetch that waits at the leader for records is given up when partitions are added, so that
-//! those of a failed leader are followed at once; not more often than such a wait is long.
+//! The task connects, fetches and executes the resulting steps. After a connection failure it reconnects, with a backoff that
+//! grows to `replica.fetch.backoff.ms`. When partitions are added, a fetch that is waiting for records at the leader is
+//! cancelled, so that the partitions of a failed leader are followed immediately. This happens at most once per
+//! `replica.fetch.wait.max.ms`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,15 +23,15 @@ use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
 use crate::runtime::task;
 
-/// The first pause after a connection that failed.
+/// The initial backoff after a connection failure.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// See the file.
+/// One fetcher task and the partitions that it fetches from one leader.
 pub(super) struct Fetching {
     leader: NodeId,
     settings: FetcherSettings,
     state: Mutex<State>,
-    /// Partitions were added, or the last one was taken away.
+    /// Notified when partitions are added or the last partition is removed.
     changed: Notify,
 }
 
@@ -40,7 +41,7 @@ struct State {
     is_over: bool,
 }
 
-/// What is fetched.
+/// The partitions to fetch.
 struct Targets {
     partitions: HashMap<Key, Arc<Partition>>,
     throttle: Arc<Throttle>,
@@ -65,12 +66,12 @@ impl Fetching {
         Self { leader, settings, state: Mutex::new(state), changed: Notify::new() }
     }
 
-    /// Whether the task has ended, or will without looking at what is added.
+    /// Returns true if the task has stopped or is about to stop. Partitions added after that are not fetched.
     pub(super) fn is_over(&self) -> bool {
         self.state().is_over
     }
 
-    /// Whether the partition is followed in `epoch` already. A log that was opened again is another partition.
+    /// Returns true if the partition is already followed in `epoch`. A reopened log counts as a different partition.
     pub(super) fn follows(&self, key: Key, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
         let state = self.state();
         state.fetcher.follows(key, epoch)
@@ -88,7 +89,7 @@ impl Fetching {
         self.changed.notify_one();
     }
 
-    /// Yields whether that was the last one, after which the task ends.
+    /// Removes a partition. Returns true if it was the last one, in which case the task stops.
     pub(super) fn forget(&self, key: Key) -> bool {
         let mut state = self.state();
         state.fetcher.forget(key);
@@ -100,17 +101,17 @@ impl Fetching {
         state.is_over
     }
 
-    /// Runs until nothing is left to fetch, or `stop`.
+    /// Runs until no partition is left or `stop` is cancelled.
     pub(super) async fn run(&self, links: &Links, partitions: &Partitions, stop: &CancellationToken) {
         let mut pause = PAUSE_MIN;
         let pause_max = Duration::from_millis(u64::try_from(self.settings.backoff_ms).unwrap_or(0));
         while !self.is_over() {
-            let turn = async {
+            let attempt = async {
                 let link = links.dial(self.leader).await?;
                 tracing::debug!(leader = self.leader.0, "connected to a leader");
                 self.fetch_over(&link, links, partitions, &mut pause).await
             };
-            let Some(ended) = stop.run_until_cancelled(turn).await else { return };
+            let Some(ended) = stop.run_until_cancelled(attempt).await else { return };
             self.state().fetcher.on_lost();
             if let Err(error) = ended {
                 links.lost(self.leader, &error);
@@ -123,8 +124,8 @@ impl Fetching {
         }
     }
 
-    /// Fetches over one connection, until it fails or is given up. Only a response resets the reconnect `pause`: a leader
-    /// can accept connections and still fail every fetch.
+    /// Fetches over one connection until it fails or a fetch is cancelled. Only a response resets the reconnect `pause`, because
+    /// a leader can accept connections and still fail every fetch.
     async fn fetch_over(
         &self,
         link: &Link,
@@ -157,7 +158,7 @@ impl Fetching {
         fetcher.next_fetch(now(), broker_epoch, targets)
     }
 
-    /// Waits until there may be something to ask.
+    /// Waits until there may be a partition to fetch.
     async fn idle(&self) {
         let now = now();
         let deadline = self.state().fetcher.next_deadline(now);
@@ -166,25 +167,25 @@ impl Fetching {
         tokio::time::timeout(left, self.changed.notified()).await.ok();
     }
 
-    /// Resolves when partitions were added while the leader waits for records, no earlier than `earliest`.
+    /// Completes when partitions are added while the fetch is waiting for records at the leader, but not before `earliest`.
     async fn is_interrupted(&self, earliest: Instant) {
         tokio::time::sleep_until(earliest).await;
         loop {
             self.changed.notified().await;
-            // An answer that is arriving would be asked for again.
+            // Cancelling a fetch in mid-response would fetch its data twice.
             if self.state().fetcher.is_caught_up() {
                 return;
             }
         }
     }
 
-    /// Asks for the ends of partitions that are out of range.
+    /// Requests the leader's log start and end offsets for partitions whose fetch offset is out of range.
     async fn reset(&self, link: &Link, partitions: &Partitions) -> Result<(), ClientError> {
-        let asked = self.state().fetcher.resetting(now());
-        if asked.is_empty() {
+        let requested = self.state().fetcher.resetting(now());
+        if requested.is_empty() {
             return Ok(());
         }
-        let ends = link.ends(asked).await?;
+        let ends = link.ends(requested).await?;
         let step = |(key, epoch, ends)| self.state().fetcher.on_ends(now(), (key, epoch), ends);
         let steps = ends.into_iter().filter_map(step).collect();
         self.do_steps(steps, partitions);
@@ -234,7 +235,7 @@ impl Fetching {
         if may_wait_for_disk { task::block_in_place(append) } else { append() }
     }
 
-    /// The result of a log that was closed meanwhile says nothing about the one that replaced it.
+    /// Passes the result of a step to the fetcher. Ignores the result if the log was closed and replaced in the meantime.
     fn on_position(
         &self,
         partition: &Arc<Partition>,

@@ -1,4 +1,4 @@
-//! Connections to leaders, and the few requests that go over them.
+//! Connections from fetchers to leaders, and the requests sent over them.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -25,21 +25,21 @@ use crate::runtime::net;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-/// The first version of Fetch that names topics by id, which every broker of a KRaft cluster knows (KIP-516).
+/// The first Fetch version that identifies topics by id (KIP-516). Every broker of a KRaft cluster supports it.
 const FETCH_VERSION_MIN: i16 = 13;
-/// Longest wait for a name, a connection and its versions together.
+/// Timeout for name resolution, connecting and the ApiVersions exchange together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The leader did not tell where a partition begins or ends.
+/// The error for a partition that is missing from the leader's ListOffsets response.
 const UNTOLD: ErrorCode = ErrorCode::UnknownServerError;
 
-/// How leaders are reached.
+/// Opens connections to leaders.
 pub(super) struct Links {
     node_id: NodeId,
     dialer: Dialer,
     quorum: QuorumHandle,
     lifecycle: Arc<Lifecycle>,
     suspects: Arc<Suspects>,
-    /// The listener among brokers.
+    /// The name of the inter-broker listener.
     listener: String,
 }
 
@@ -49,15 +49,15 @@ pub(super) struct Link {
     node_id: NodeId,
 }
 
-/// A partition whose ends are asked for.
+/// A partition whose log start and end offsets are requested.
 pub(super) type Asked = (Key, ByteString, LeaderEpoch);
-/// Its first offset and its end, as the leader has them.
+/// A partition with the leader's log start and end offsets.
 pub(super) type Ends = (Key, LeaderEpoch, Result<Range<Offset>, ErrorCode>);
 
 impl Links {
     pub(super) fn new(
         config: &Config,
-        (quorum, lifecycle, suspects): (QuorumHandle, Arc<Lifecycle>, Arc<Suspects>),
+        (quorum, lifecycle, liveness): (QuorumHandle, Arc<Lifecycle>, Arc<Suspects>),
     ) -> Self {
         let (node_id, properties) = (config.node_id, &config.properties);
         let timeout_ms = u64::try_from(properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS)).unwrap_or(0);
@@ -72,27 +72,27 @@ impl Links {
         };
         let listener = config.inter_broker_listener();
         let dialer = dialer::dialer(config, &listener, options);
-        Self { node_id, dialer, quorum, lifecycle, suspects, listener }
+        Self { node_id, dialer, quorum, lifecycle, suspects: liveness, listener }
     }
 
-    /// The epoch of this broker's registration.
+    /// Returns this broker's epoch.
     pub(super) fn broker_epoch(&self) -> i64 {
         self.lifecycle.epoch()
     }
 
-    /// Fetching from `leader` ended.
+    /// Records that fetching from `leader` failed with `error`.
     pub(super) fn lost(&self, leader: NodeId, error: &ClientError) {
         if matches!(error, ClientError::Closed { .. } | ClientError::Dial { .. }) {
             self.suspects.lost(leader);
         }
     }
 
-    /// Connects to `leader`, wherever the image says that it is by now.
+    /// Connects to `leader` at its address in the current metadata image.
     pub(super) async fn dial(&self, leader: NodeId) -> Result<Link, ClientError> {
         let image = self.quorum.image();
         let endpoint = image.broker(leader).and_then(|broker| broker.endpoint(&self.listener));
         let Some(endpoint) = endpoint else {
-            let reason = format!("the metadata has no listener {} of it", self.listener);
+            let reason = format!("the broker has no listener {} in the metadata", self.listener);
             return Err(ClientError::Dial { address: format!("broker {leader}"), reason });
         };
         let address = address(&endpoint.host, endpoint.port);
@@ -113,22 +113,22 @@ impl Link {
         self.connection.send_at(version, request).await
     }
 
-    /// Asks where partitions begin and end.
-    pub(super) async fn ends(&self, asked: Vec<Asked>) -> Result<Vec<Ends>, ClientError> {
-        let latest = offsets(self.connection.send(&self.list_offsets(&asked, LATEST)).await?);
-        let earliest = offsets(self.connection.send(&self.list_offsets(&asked, EARLIEST)).await?);
+    /// Requests the log start and end offsets of partitions.
+    pub(super) async fn ends(&self, requested: Vec<Asked>) -> Result<Vec<Ends>, ClientError> {
+        let latest = offsets(self.connection.send(&self.list_offsets(&requested, LATEST)).await?);
+        let earliest = offsets(self.connection.send(&self.list_offsets(&requested, EARLIEST)).await?);
         let ends = |(key, topic, epoch): Asked| {
-            let named = (topic, key.partition);
-            // Who answers something else has not answered.
-            let told = earliest.get(&named).zip(latest.get(&named));
-            let (start, end) = told.unwrap_or((&Err(UNTOLD), &Err(UNTOLD)));
+            let name = (topic, key.partition);
+            // A partition that is missing from either response counts as failed.
+            let bounds = earliest.get(&name).zip(latest.get(&name));
+            let (start, end) = bounds.unwrap_or((&Err(UNTOLD), &Err(UNTOLD)));
             (key, epoch, range(*start, *end))
         };
-        Ok(asked.into_iter().map(ends).collect())
+        Ok(requested.into_iter().map(ends).collect())
     }
 
-    /// One entry for each.
-    fn list_offsets(&self, asked: &[Asked], timestamp: i64) -> ListOffsetsRequest {
+    /// Builds a ListOffsets request with one topic entry for each partition.
+    fn list_offsets(&self, requested: &[Asked], timestamp: i64) -> ListOffsetsRequest {
         let topic = |(key, topic, epoch): &Asked| ListOffsetsTopic {
             name: topic.clone(),
             partitions: vec![ListOffsetsPartition {
@@ -139,23 +139,23 @@ impl Link {
         };
         ListOffsetsRequest {
             replica_id: self.node_id.0,
-            topics: asked.iter().map(topic).collect(),
+            topics: requested.iter().map(topic).collect(),
             ..ListOffsetsRequest::default()
         }
     }
 }
 
-/// By the names of the partitions.
-fn offsets(answer: ListOffsetsResponse) -> HashMap<(ByteString, PartitionIndex), Result<Offset, ErrorCode>> {
-    let of_topic = |topic: ListOffsetsTopicResponse| {
-        let named = move |partition: ListOffsetsPartitionResponse| {
+/// Indexes the offsets of a response by topic name and partition.
+fn offsets(response: ListOffsetsResponse) -> HashMap<(ByteString, PartitionIndex), Result<Offset, ErrorCode>> {
+    let topic_entries = |topic: ListOffsetsTopicResponse| {
+        let entry = move |partition: ListOffsetsPartitionResponse| {
             let code = ErrorCode::from(partition.error_code);
             let offset = if code == ErrorCode::None { Ok(Offset(partition.offset)) } else { Err(code) };
             ((topic.name.clone(), PartitionIndex(partition.partition_index)), offset)
         };
-        topic.partitions.into_iter().map(named)
+        topic.partitions.into_iter().map(entry)
     };
-    answer.topics.into_iter().flat_map(of_topic).collect()
+    response.topics.into_iter().flat_map(topic_entries).collect()
 }
 
 fn range(
@@ -183,10 +183,10 @@ mod tests {
             topic("b", vec![partition(1, 7, ErrorCode::None), partition(0, 5, ErrorCode::None)]),
             topic("a", vec![partition(0, -1, ErrorCode::NotLeaderOrFollower)]),
         ];
-        let told = offsets(ListOffsetsResponse { topics, ..Default::default() });
-        let of = |name: &'static str, index| told.get(&(name.into(), PartitionIndex(index))).copied();
-        assert_eq!((of("b", 0), of("b", 1)), (Some(Ok(Offset(5))), Some(Ok(Offset(7)))));
-        assert_eq!(of("a", 0), Some(Err(ErrorCode::NotLeaderOrFollower)));
-        assert_eq!(of("a", 1), None);
+        let by_partition = offsets(ListOffsetsResponse { topics, ..Default::default() });
+        let offset_of = |name: &'static str, index| by_partition.get(&(name.into(), PartitionIndex(index))).copied();
+        assert_eq!((offset_of("b", 0), offset_of("b", 1)), (Some(Ok(Offset(5))), Some(Ok(Offset(7)))));
+        assert_eq!(offset_of("a", 0), Some(Err(ErrorCode::NotLeaderOrFollower)));
+        assert_eq!(offset_of("a", 1), None);
     }
 }

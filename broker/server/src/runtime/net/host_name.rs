@@ -1,17 +1,17 @@
-//! The name by which other machines reach this one, as Kafka finds it: Java's
+//! Finds this machine's host name in the same way as Kafka, which uses Java's
 //! `InetAddress.getLocalHost().getCanonicalHostName()`.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
-/// The full name of this machine; its address where the address has no name; its short name where that has no address.
-/// Asks the system's resolver, which may take its time.
+/// Returns the fully qualified name of this machine. Falls back to its IP address if the reverse lookup fails, or to its short
+/// name if that name does not resolve. Calls the system resolver, which can block.
 pub(crate) fn canonical() -> String {
     let name = kernel_name();
     // Java prefers IPv4.
     let addresses = addresses(&name);
     let Some(address) = addresses.iter().find(|ip| ip.is_ipv4()).or(addresses.first()) else { return name };
     match dns_lookup::lookup_addr(address) {
-        // A name that leads elsewhere is none of this machine's.
+        // Use the name only if it resolves back to the same address.
         Ok(full) if self::addresses(&full).contains(address) => full,
         _ => address.to_string(),
     }

@@ -1,4 +1,4 @@
-//! Connections of the kernel, by tokio: how they are set up, and files sent without a copy.
+//! Kernel TCP connections through tokio: socket setup and zero-copy file transfer.
 
 use std::io;
 use std::task::{Context, Poll, ready};
@@ -11,9 +11,9 @@ pub(crate) use tokio::net::{TcpStream, lookup_host};
 
 use super::SocketOptions;
 
-/// Idle time after which the kernel probes a silent peer; below the 350 s at which cloud load balancers forget a flow.
+/// Idle time before the kernel sends keepalive probes. It is below the 350 s after which cloud load balancers drop a flow.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-/// Time between two probes, and how many may go unanswered: a peer that is gone is known within two minutes.
+/// Interval between probes. With `KEEPALIVE_PROBES` failed probes, a dead peer is detected within two minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 6;
 
@@ -31,20 +31,21 @@ pub(crate) fn prepare(stream: &TcpStream, options: &SocketOptions) -> io::Result
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// The first byte that the peer sends, which stays to be read; `None` where it leaves without one.
+/// Peeks at the first byte from the peer. Returns `None` if the peer closes the connection without sending data.
 pub(crate) async fn first_byte(stream: &TcpStream) -> io::Result<Option<u8>> {
     let mut byte = [0];
     let count = stream.peek(&mut byte).await?;
     Ok((count > 0).then_some(byte[0]))
 }
 
-/// Resolves once the peer has closed its side. Does not read.
+/// Waits until the peer has closed its side of the connection. Does not read.
 pub(crate) async fn left(stream: &TcpStream) {
-    // Such a socket is ready for every kind of reading. Urgent data, which this asks for, is not looked for by tokio's sockets.
+    // A closed socket reports readiness for every read interest. Tokio's sockets do not watch for urgent data, so only a close
+    // completes this wait.
     stream.ready(Interest::PRIORITY).await.ok();
 }
 
-/// Sends what the socket takes of the file from `position` on, up to `count` bytes, and moves `position`.
+/// Sends up to `count` bytes of the file from `position`, and advances `position` by the number of bytes sent.
 pub(crate) fn poll_send_file(
     stream: &TcpStream,
     context: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! Listening sockets of the kernel. A listener of `localhost` has two of them, one for each family of addresses, since
-//! clients dial either.
+//! Kernel listening sockets. A listener on `localhost` has one socket for IPv4 and one for IPv6, because clients may connect to
+//! either address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,14 +11,14 @@ use tokio::net::{TcpStream, lookup_host};
 
 use super::SocketOptions;
 
-/// Ports that are tried until one is free in both families.
+/// Maximum number of attempts to find a port that is free for both IPv4 and IPv6.
 const PORT_TRIES_MAX: usize = 32;
 
 /// The sockets of one listener, on one port.
 #[derive(Debug)]
 pub(crate) struct TcpListener {
     sockets: Vec<tokio::net::TcpListener>,
-    /// Counts the looks at the sockets, so that each is the first in its turn.
+    /// Counts the polls, so that the socket that is polled first rotates.
     looks: AtomicUsize,
 }
 
@@ -34,7 +34,7 @@ pub(crate) async fn listen(host: &str, port: u16, options: &SocketOptions) -> io
 }
 
 impl TcpListener {
-    /// The next connection to any of the sockets. Cancel safe.
+    /// Accepts the next connection on any of the sockets. Cancel safe.
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         std::future::poll_fn(|context| self.poll_accept(context)).await
     }
@@ -50,13 +50,13 @@ impl TcpListener {
         Poll::Pending
     }
 
-    /// Where it listens; with several sockets, the address of the first.
+    /// Returns the local address of the first socket.
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         self.sockets.first().ok_or(io::ErrorKind::NotConnected)?.local_addr()
     }
 }
 
-/// One family is enough where the machine lacks the other.
+/// Listens on both loopback addresses, or on one if the machine lacks the other address family.
 fn listen_locally(port: u16, options: &SocketOptions) -> io::Result<Vec<tokio::net::TcpListener>> {
     let open = |ip: IpAddr, port| open(SocketAddr::new(ip, port), options);
     let mut tries = 0;
@@ -73,7 +73,7 @@ fn listen_locally(port: u16, options: &SocketOptions) -> io::Result<Vec<tokio::n
             Err(error) if is_taken(&error) && port == 0 && tries < PORT_TRIES_MAX => {}
             Err(error) => {
                 if is_taken(&error) {
-                    tracing::warn!(port, "another process has the port on ::1, listening on 127.0.0.1 alone");
+                    tracing::warn!(port, "port is in use on ::1; listening only on 127.0.0.1");
                 }
                 return Ok(vec![first]);
             }
@@ -91,7 +91,7 @@ fn open(address: SocketAddr, options: &SocketOptions) -> io::Result<tokio::net::
         socket.set_only_v6(false)?;
     }
     if let Some(bytes) = options.receive_buffer_bytes {
-        // Accepted connections take it over. Once they stand, the window they offer could not be scaled any more.
+        // Accepted connections inherit the size. The TCP window scale cannot change after a connection is established.
         socket.set_recv_buffer_size(bytes)?;
     }
     socket.set_reuse_address(true)?;
@@ -123,9 +123,9 @@ mod tests {
             if std::net::TcpListener::bind((ip, 0)).is_err() {
                 continue;
             }
-            let dialled = TcpStream::connect((ip, port)).await.expect("somebody listens");
+            let client = TcpStream::connect((ip, port)).await.expect("the listener accepts connections");
             let (_, peer) = listener.accept().await.expect("a connection");
-            assert_eq!(peer, dialled.local_addr().expect("an address"));
+            assert_eq!(peer, client.local_addr().expect("an address"));
             reached.push(ip);
         }
         assert!(reached.contains(&Ipv4Addr::LOCALHOST.into()));
@@ -137,19 +137,19 @@ mod tests {
     async fn accepted_connections_have_the_buffers_that_were_asked_for() {
         let sizes = [("socket.send.buffer.bytes", "30000"), ("socket.receive.buffer.bytes", "50000")];
         let unset = [("socket.send.buffer.bytes", "-1"), ("socket.receive.buffer.bytes", "-1")];
-        let mut seen = Vec::new();
+        let mut buffer_sizes = Vec::new();
         for settings in [&sizes[..], &unset, &[]] {
             let options = options(settings);
             let listener = listen("127.0.0.1", 0, &options).await.expect("a port");
-            let _dialled = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("accepted");
+            let _client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("accepted");
             let (accepted, _) = listener.accept().await.expect("a connection");
             crate::runtime::net::prepare(&accepted, &options).expect("a socket");
             let socket = socket2::SockRef::from(&accepted);
-            seen.push((socket.send_buffer_size().expect("set"), socket.recv_buffer_size().expect("set")));
+            buffer_sizes.push((socket.send_buffer_size().expect("set"), socket.recv_buffer_size().expect("set")));
         }
-        // Linux doubles them, for its own bookkeeping.
-        assert_eq!(seen[0], (60_000, 100_000));
-        assert_eq!(seen[1], seen[2], "-1 leaves them to the system");
-        assert_ne!(seen[0], seen[1]);
+        // Linux doubles the sizes for its own bookkeeping.
+        assert_eq!(buffer_sizes[0], (60_000, 100_000));
+        assert_eq!(buffer_sizes[1], buffer_sizes[2], "-1 selects the system default");
+        assert_ne!(buffer_sizes[0], buffer_sizes[1]);
     }
 }

@@ -1,22 +1,22 @@
-//! The keys of sockets. What they size by default was chosen for other kernels, so each acts where it is set: unset, the
-//! kernel sizes buffers by the connection, and peers are dialled for a fixed time.
+//! Socket configuration keys. Their default values were chosen for other kernels, so a key takes effect only if it is set
+//! explicitly. Otherwise the kernel tunes the buffers of each connection, and the connect timeout is fixed.
 
 use milena_core::config::broker::server;
 use milena_core::config::{Key, Properties};
 
-/// Connections that the kernel holds for a listener where `socket.listen.backlog.size` is unset. More than Kafka's 50:
-/// clients connect while logs are still recovered.
+/// The listen backlog if `socket.listen.backlog.size` is not set. It is larger than Kafka's 50, because clients connect while the
+/// logs are still being recovered.
 const BACKLOG: i32 = 1024;
 
-/// Of a listener and the connections that it accepts.
+/// Options for a listening socket and its accepted connections.
 #[derive(Debug, Clone, Copy)]
 #[cfg_attr(feature = "simulation", allow(dead_code, reason = "sockets of the simulation have no options"))]
 pub(crate) struct SocketOptions {
-    /// Connections that wait to be accepted.
+    /// Maximum number of connections that wait to be accepted.
     pub(crate) backlog: i32,
-    /// `None` for the kernel's choice.
+    /// `None` selects the kernel's default.
     pub(crate) send_buffer_bytes: Option<usize>,
-    /// `None` for the kernel's choice.
+    /// `None` selects the kernel's default.
     pub(crate) receive_buffer_bytes: Option<usize>,
 }
 
@@ -31,12 +31,12 @@ impl SocketOptions {
     }
 }
 
-/// `replica.socket.receive.buffer.bytes`; `None` for the kernel's choice.
+/// Returns `replica.socket.receive.buffer.bytes`, or `None` for the kernel's default.
 pub(crate) fn replica_receive_buffer_bytes(properties: &Properties) -> Option<usize> {
     size(properties, &server::REPLICA_SOCKET_RECEIVE_BUFFER_BYTES)
 }
 
-/// -1 asks for the kernel's choice.
+/// Returns an explicitly configured buffer size. The value -1 selects the kernel's default.
 fn size(properties: &Properties, key: &Key) -> Option<usize> {
     explicit(properties, key).and_then(|size| usize::try_from(size).ok()).filter(|size| *size > 0)
 }

@@ -1,4 +1,4 @@
-//! Sockets of the simulation. Its disks are in memory, so that no file is ever sent.
+//! Simulated sockets. The simulation's disks are in memory, so `sendfile` is never used.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -13,22 +13,22 @@ pub(crate) async fn listen(host: &str, port: u16, _: &SocketOptions) -> io::Resu
     TcpListener::bind((host, port)).await
 }
 
-/// Nothing is to be set up.
+/// Does nothing, because simulated sockets have no options.
 pub(crate) fn prepare(_: &TcpStream, _: &SocketOptions) -> io::Result<()> {
     Ok(())
 }
 
-/// The simulation has no TLS, which alone asks for it.
+/// Only TLS needs this function, and the simulation has no TLS.
 pub(crate) async fn first_byte(_: &TcpStream) -> io::Result<Option<u8>> {
     Ok(None)
 }
 
-/// The simulation has no quotas, which alone ask for it.
+/// Only quotas need this function, and the simulation has no quotas.
 pub(crate) async fn left(_: &TcpStream) {
     std::future::pending().await
 }
 
-/// Never works.
+/// Always fails, because the simulation does not support `sendfile`.
 pub(crate) fn poll_send_file(
     _: &TcpStream,
     _: &mut Context<'_>,

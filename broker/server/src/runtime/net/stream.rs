@@ -1,4 +1,4 @@
-//! An accepted connection, in plain text or TLS.
+//! An accepted connection, either plaintext or TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,10 +15,10 @@ use tokio_rustls::server::TlsStream;
 use super::TcpStream;
 use crate::runtime::net;
 
-/// Time for a client to take the farewell.
+/// Time limit for sending the TLS `close_notify` alert.
 const FAREWELL_MAX: Duration = Duration::from_millis(100);
 
-/// Both kinds of connections. Only plain text can send files without a copy.
+/// A plaintext or TLS connection. Only plaintext supports zero-copy file transfer.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
@@ -26,7 +26,7 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Shakes hands with a client that speaks TLS. A failure has been said to the client, and yields its socket.
+    /// Performs the TLS handshake with a client. On failure, the alert has already been sent and the socket is returned.
     pub(crate) async fn accept(
         config: Arc<ServerConfig>,
         stream: TcpStream,
@@ -35,7 +35,7 @@ impl Stream {
         Ok(Self::Tls(Box::new(stream)))
     }
 
-    /// The certificate that the client has shown.
+    /// Returns the certificate that the client presented.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match self {
             Self::Plain(_) => None,
@@ -43,14 +43,14 @@ impl Stream {
         }
     }
 
-    /// Says the farewell of TLS, as far as the client takes it at once.
+    /// Sends the TLS `close_notify` alert, but waits only briefly for it.
     pub(crate) async fn close(&mut self) {
         if let Self::Tls(stream) = self {
             tokio::time::timeout(FAREWELL_MAX, stream.shutdown()).await.ok();
         }
     }
 
-    /// Resolves once the peer has closed its side, whatever is left to read.
+    /// Waits until the peer has closed its side, even if unread data remains.
     pub(crate) async fn left(&self) {
         match self {
             Self::Plain(stream) => net::left(stream).await,
@@ -58,7 +58,7 @@ impl Stream {
         }
     }
 
-    /// Resolves once there is something to read, or the end. Cancel safe.
+    /// Waits until data is available or the stream has ended. Cancel safe.
     pub(crate) async fn readable(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(stream) => stream.readable().await,
@@ -70,7 +70,7 @@ impl Stream {
     }
 }
 
-/// Peers may go without the farewell of TLS: frames say where they end.
+/// Treats a close without `close_notify` as a normal end of the stream. This is safe because frames have a length prefix.
 fn is_end(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
 }

@@ -1,26 +1,26 @@
-//! Background work that panicked. `/livez` shows it until the process restarts, as it may be done no more.
+//! Records the panics of background tasks. `/livez` reports them until the process restarts, because their work may have stopped.
 
 use std::any::Any;
 use std::sync::{Mutex, PoisonError};
 
-/// Panics that are kept; one is reason enough for a restart.
+/// Maximum number of recorded panics. One is already enough to require a restart.
 const KEPT_MAX: usize = 16;
 
 static KEPT: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Notes the end of the task `name`.
+/// Records that the task `name` panicked.
 pub(super) fn note(name: &str, panic: &(dyn Any + Send)) {
     let reason = panic.downcast_ref::<String>().map(String::as_str);
     let reason = reason.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
     let line = format!("{name} panicked: {reason}");
-    let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-    // Work that comes again may panic each time.
-    if kept.len() < KEPT_MAX && !kept.contains(&line) {
-        kept.push(line);
+    let mut panics = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
+    // Periodic work may panic on every run.
+    if panics.len() < KEPT_MAX && !panics.contains(&line) {
+        panics.push(line);
     }
 }
 
-/// A line for each, the first one first.
+/// Returns one line per recorded panic, oldest first.
 pub(crate) fn all() -> Vec<String> {
     KEPT.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }

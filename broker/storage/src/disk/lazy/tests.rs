@@ -1,4 +1,4 @@
-//! A lazy disk over one in memory that counts its open files.
+//! Tests `LazyDisk` on top of a `MemDisk`, which counts its open files.
 
 use proptest::prelude::*;
 
@@ -112,16 +112,16 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
-/// What every held file reads, and every name.
+/// Runs `steps`, then returns the contents of every open handle and of every path.
 fn run(disk: &dyn Disk, steps: &[Step]) -> Vec<Vec<u8>> {
     let path = |name: u8| PathBuf::from(format!("/log/{name}"));
-    let mut held = Vec::new();
+    let mut handles = Vec::new();
     for step in steps {
         match step {
-            Step::Open(name) => held.push(disk.open(&path(*name), Open::Create).unwrap()),
-            Step::Drop(at) if !held.is_empty() => drop(held.remove(at % held.len())),
-            Step::Write(at, byte) if !held.is_empty() => {
-                held[at % held.len()].write_all_at(&[&[*byte; 3]], (*byte % 4).into()).unwrap();
+            Step::Open(name) => handles.push(disk.open(&path(*name), Open::Create).unwrap()),
+            Step::Drop(at) if !handles.is_empty() => drop(handles.remove(at % handles.len())),
+            Step::Write(at, byte) if !handles.is_empty() => {
+                handles[at % handles.len()].write_all_at(&[&[*byte; 3]], (*byte % 4).into()).unwrap();
             }
             Step::Rename(from, to) => drop(disk.rename(&path(*from), &path(*to))),
             Step::Remove(name) => drop(disk.remove_file(&path(*name))),
@@ -134,7 +134,7 @@ fn run(disk: &dyn Disk, steps: &[Step]) -> Vec<Vec<u8>> {
         bytes[..read].to_vec()
     };
     let named = (0..6).map(|name| disk.read(&path(name)).unwrap_or_default());
-    held.iter().map(read).chain(named).collect()
+    handles.iter().map(read).chain(named).collect()
 }
 
 proptest! {

@@ -1,10 +1,10 @@
-//! Where each key was written last: an open hash table of bounded size, as `SkimpyOffsetMap` of Apache Kafka.
+//! The latest offset of each key, in a size-limited open-addressing hash table like Apache Kafka's `SkimpyOffsetMap`.
 //!
-//! Keys are not kept, only 128 bits of a hash that is keyed anew for every table. Two keys that collide would cost the
-//! older one its record; with a hundred million keys that happens once in 10^22 cleanings, and nobody can choose keys
-//! that collide.
+//! The table stores no keys, only a 128-bit hash that is randomly seeded for each table. A collision would delete the record of
+//! the older key. With 100 million keys that happens once in 10^22 compactions, and the seed prevents an attacker from choosing
+//! keys that collide.
 //!
-//! The table grows with the number of keys. While it grows, the previous one takes another eighth of its size.
+//! The table grows with the number of keys. During growth, the old table temporarily adds one eighth to the memory use.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -13,7 +13,7 @@ use milena_protocol::Offset;
 /// Bytes of an entry: 16 of the hash, 8 of the offset.
 const ENTRY_BYTES: u64 = 24;
 
-/// A table with more entries at its limit begins smaller.
+/// Maximum initial number of entries. A table with a higher limit starts smaller and grows.
 const FIRST_ENTRIES_MAX: usize = 1 << 15;
 /// The ratio of two successive sizes.
 const GROWTH: usize = 8;
@@ -22,27 +22,27 @@ const GROWTH: usize = 8;
 #[derive(Debug)]
 pub(super) struct KeyTable {
     hashers: [RandomState; 2],
-    /// Hash of the key, and its offset plus one; zero is an empty entry, which the allocator provides for free.
+    /// The key's hash and its offset plus one. Zero marks an empty entry, so zeroed memory needs no initialization.
     entries: Vec<([u64; 2], u64)>,
     len: usize,
-    /// The number of entries at the limit.
+    /// The maximum number of entries.
     entries_max: usize,
     load_factor: f64,
 }
 
 impl KeyTable {
-    /// For at most `records` keys, in at most `bytes_max` bytes of which the share `load_factor` may be in use.
+    /// Creates a table for up to `records` keys. It uses at most `bytes_max` bytes and is filled up to `load_factor`.
     pub(super) fn new(records: u64, bytes_max: u64, load_factor: f64) -> Self {
         let load_factor = load_factor.clamp(0.1, 0.95);
-        let wanted = records as f64 / load_factor;
-        let count = (bytes_max / ENTRY_BYTES).min(wanted as u64 + 2).max(2);
+        let needed = records as f64 / load_factor;
+        let count = (bytes_max / ENTRY_BYTES).min(needed as u64 + 2).max(2);
         let count = usize::try_from(count).unwrap_or(usize::MAX / ENTRY_BYTES as usize);
         let first = sizes(count).find(|size| *size <= FIRST_ENTRIES_MAX).unwrap_or(count);
         let hashers = [RandomState::new(), RandomState::new()];
         Self { hashers, entries: vec![([0; 2], 0); first], len: 0, entries_max: count, load_factor }
     }
 
-    /// Notes that `key` is at `offset`, which is higher than any before. False where there is no room.
+    /// Records `offset` as the latest offset of `key`. Offsets must increase. Returns false if the table is full.
     pub(super) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
         let hash = self.hash(key);
         let mut index = self.find(hash);
@@ -64,7 +64,7 @@ impl KeyTable {
         self.len >= ((self.entries.len() as f64 * self.load_factor) as usize).max(1)
     }
 
-    /// Returns false at the limit.
+    /// Grows the table. Returns false if it already has its maximum size.
     fn grow(&mut self) -> bool {
         let larger = sizes(self.entries_max).take_while(|size| *size > self.entries.len()).last();
         let Some(count) = larger else { return false };
@@ -92,7 +92,8 @@ impl KeyTable {
         [self.hashers[0].hash_one(key), self.hashers[1].hash_one(key)]
     }
 
-    /// The entry of a key, or the one it would take. There is always an empty one to end at.
+    /// Returns the index of the key's entry, or of the empty entry that it would use. One entry is always empty, so the search
+    /// ends.
     fn find(&self, hash: [u64; 2]) -> usize {
         let mut index = (hash[0] % self.entries.len() as u64) as usize;
         while let Some((found, offset)) = self.entries.get(index)
@@ -105,7 +106,7 @@ impl KeyTable {
     }
 }
 
-/// The sizes of a table with the limit `entries_max`, the largest first.
+/// Returns the sizes that a table with the limit `entries_max` grows through, largest first.
 fn sizes(entries_max: usize) -> impl Iterator<Item = usize> {
     std::iter::successors(Some(entries_max), |size| Some(size / GROWTH).filter(|size| *size >= 2))
 }

@@ -1,4 +1,4 @@
-//! The segment that a cleaning writes. Its files have the suffix `.cleaned` until the swap.
+//! The output segment of a compaction. Its files have the suffix `.cleaned` until the swap.
 
 use milena_protocol::Timestamp;
 use milena_protocol::records::RecordBatch;
@@ -15,7 +15,7 @@ pub(super) const CLEANED: &str = "cleaned";
 /// Bytes that are written at once.
 const WRITE_BYTES: usize = 1024 * 1024;
 
-/// The remaining batches of a group of segments.
+/// A new segment that holds the retained batches of a group of segments.
 #[derive(Debug)]
 pub struct Cleaned {
     pub(super) group: Group,
@@ -59,7 +59,7 @@ impl Log {
     /// Removes the files of a cleaning that ended early.
     ///
     /// # Errors
-    /// Disk errors, which close the log: with a `.cleaned` file left, recovery would undo a later swap halfway.
+    /// Disk errors, which close the log. If a `.cleaned` file remained, recovery would partly undo a later swap.
     pub fn discard(&self, group: &Group) -> Result<(), StorageError> {
         self.check_open()?;
         let path = |extension| {
@@ -70,7 +70,7 @@ impl Log {
 }
 
 impl Cleaned {
-    /// The bytes that remain, and the bytes before the cleaning.
+    /// Returns the size after compaction and the size before it, in bytes.
     pub fn sizes(&self) -> (u64, u64) {
         let before = self.group.segments.iter().map(|segment| u64::from(segment.end().position)).sum();
         (self.written_bytes.into(), before)

@@ -1,13 +1,13 @@
-//! A cleaned segment takes the place of the ones it was made of, so that a crash at any point leaves all of them or it.
+//! Replaces a group of segments with its cleaned segment. A crash at any point leaves either all old segments or the new one.
 //!
-//! | in the folder | after a crash |
+//! | files in the directory | recovery after a crash |
 //! |---|---|
-//! | `.cleaned` files, with some of theirs `.swap` already | all of them are removed: the old segments stand |
-//! | `.log.swap` | it counts: segments within its offsets are removed, every `.swap` gets its name |
-//! | `.deleted` files | removed |
+//! | `.cleaned` files, some already renamed to `.swap` | removes all of them and keeps the old segments |
+//! | `.log.swap` | completes the swap: removes the segments in its offset range, then drops every `.swap` suffix |
+//! | `.deleted` files | removes them |
 //!
-//! The files are durable before the first one is `.swap`, the log is the last to become that, and the first to get its
-//! name. Source: `LocalLog.replaceSegments` and `LogLoader` of Apache Kafka, which leave and understand the same names.
+//! All files are durable before the first is renamed to `.swap`. The log file is the last to be renamed to `.swap`, and the first
+//! to get its final name. Source: `LocalLog.replaceSegments` and `LogLoader` of Apache Kafka, which use the same file names.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ use crate::error::{Context, StorageError};
 use crate::log::Log;
 use crate::segment::{EXTENSIONS, Segment, offset_of_name, segment_path};
 
-/// Ending of the names of a segment that is to take the place of others.
+/// The suffix of the files of a segment that is about to replace other segments.
 const SWAP: &str = "swap";
-/// Endings of names that a crash left half done.
+/// The suffixes of temporary files that a crash can leave behind.
 const LEFTOVERS: [&str; 4] = [".tmp", ".deleted", ".cleaned", ".swap"];
-/// Ending of the names of files on their way out.
+/// The suffix of files that are waiting to be deleted.
 pub(in crate::log) const DELETED: &str = "deleted";
 
 impl Log {
-    /// Puts `cleaned` in the place of its group. Returns false and discards it if the log was truncated, or the group
-    /// deleted, since the cleaning began.
+    /// Replaces a group of segments with `cleaned`. If the log was truncated or the group was deleted since the compaction began,
+    /// discards `cleaned` and returns false.
     ///
     /// # Errors
     /// Disk errors. If the swap is not complete, the log is closed and recovery completes or undoes it.
@@ -72,49 +72,49 @@ impl Log {
     }
 }
 
-/// The index of the group's first segment, if the list has all of its segments.
+/// Returns the index of the group's first segment, if `segments` still contains the whole group.
 fn place_of(segments: &[Arc<Segment>], group: &Group) -> Option<usize> {
     let first = segments.partition_point(|segment| segment.base_offset < group.base_offset());
-    let there = segments.get(first..first + group.segments.len())?;
-    let is_same = there.iter().zip(&group.segments).all(|(there, group)| Arc::ptr_eq(there, group));
+    let current = segments.get(first..first + group.segments.len())?;
+    let is_same = current.iter().zip(&group.segments).all(|(current, group)| Arc::ptr_eq(current, group));
     is_same.then_some(first)
 }
 
-/// Completes or undoes what a crash has left half done in the folder of a log that holds `entries`, before its
-/// segments are looked at. False where there was nothing.
+/// Completes or undoes any swap or deletion that a crash interrupted. Call it before the segments are loaded. `entries` is the
+/// listing of the log's directory. Returns false if there were no leftover files.
 pub(in crate::log) fn settle(
     disk: &dyn Disk,
-    folder: &Path,
+    dir: &Path,
     entries: &[DirEntry],
 ) -> Result<bool, StorageError> {
     let is_left = |entry: &DirEntry| LEFTOVERS.iter().any(|ending| entry.name.ends_with(ending));
     if !entries.iter().any(is_left) {
         return Ok(false);
     }
-    let of = |suffix: &str| suffixed(entries, suffix);
-    for (name, _) in of("tmp").into_iter().chain(of(DELETED)) {
-        remove_if_there(disk, &folder.join(name))?;
+    let with_suffix = |suffix: &str| suffixed(entries, suffix);
+    for (name, _) in with_suffix("tmp").into_iter().chain(with_suffix(DELETED)) {
+        remove_if_there(disk, &dir.join(name))?;
     }
-    let cleaned = of(CLEANED);
+    let cleaned = with_suffix(CLEANED);
     let undone = cleaned.iter().filter_map(|(_, base)| *base).min();
-    let (cancelled, swaps): (Vec<_>, Vec<_>) = of(SWAP)
+    let (cancelled, swaps): (Vec<_>, Vec<_>) = with_suffix(SWAP)
         .into_iter()
         .partition(|(_, base)| undone.is_some_and(|undone| base.is_none_or(|base| base >= undone)));
     for (name, _) in cancelled.iter().chain(&cleaned) {
-        remove_if_there(disk, &folder.join(name))?;
+        remove_if_there(disk, &dir.join(name))?;
     }
     for (name, base) in &swaps {
         if let Some(base) = base.filter(|_| name.ends_with(".log.swap")) {
-            complete(disk, folder, base, entries)?;
+            complete(disk, dir, base, entries)?;
         }
     }
     for (name, _) in swaps.iter().filter(|(name, _)| !name.ends_with(".log.swap")) {
-        let target = folder.join(name.trim_end_matches(".swap"));
+        let target = dir.join(name.trim_end_matches(".swap"));
         match disk.open(&target, Open::Existing) {
-            // The index of a segment that stayed: the swap it belongs to was never complete.
-            Ok(_) => remove_if_there(disk, &folder.join(name))?,
+            // The old segment's index still exists, so this file belongs to a swap that never completed.
+            Ok(_) => remove_if_there(disk, &dir.join(name))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                rename(disk, &folder.join(name), &target)?
+                rename(disk, &dir.join(name), &target)?
             }
             Err(error) => return Err(error).context("open", &target),
         }
@@ -122,7 +122,7 @@ pub(in crate::log) fn settle(
     Ok(true)
 }
 
-/// Names with this ending, and the base offset in each.
+/// Returns the file names with this suffix, and the base offset in each name.
 fn suffixed<'a>(entries: &'a [DirEntry], suffix: &str) -> Vec<(&'a str, Option<Offset>)> {
     let files = entries.iter().filter(|entry| !entry.is_dir);
     let found = files.filter_map(|entry| {
@@ -133,21 +133,21 @@ fn suffixed<'a>(entries: &'a [DirEntry], suffix: &str) -> Vec<(&'a str, Option<O
     found.collect()
 }
 
-/// Removes the segments that `<base>.log.swap` was made of, then gives it its name.
-fn complete(disk: &dyn Disk, folder: &Path, base: Offset, entries: &[DirEntry]) -> Result<(), StorageError> {
-    let path = segment_path(folder, base, "log");
+/// Removes the segments that `<base>.log.swap` replaces, then renames it to `<base>.log`.
+fn complete(disk: &dyn Disk, dir: &Path, base: Offset, entries: &[DirEntry]) -> Result<(), StorageError> {
+    let path = segment_path(dir, base, "log");
     let swap = path.with_added_extension(SWAP);
     let next = next_offset(disk, &swap, base)?;
     for entry in entries {
         let offset = EXTENSIONS.iter().find_map(|extension| offset_of_name(&entry.name, extension));
         if offset.is_some_and(|offset| offset == base || (base..next).contains(&offset)) {
-            remove_if_there(disk, &folder.join(&entry.name))?;
+            remove_if_there(disk, &dir.join(&entry.name))?;
         }
     }
     rename(disk, &swap, &path)
 }
 
-/// The offset after the last batch of a file; `base` without any.
+/// Returns the offset after the last batch of a file, or `base` if it has no batches.
 fn next_offset(disk: &dyn Disk, path: &Path, base: Offset) -> Result<Offset, StorageError> {
     let file = disk.open(path, Open::Existing).context("open", path)?;
     let (mut position, mut next) = (0, base);

@@ -1,5 +1,5 @@
-//! Which transactions a cleaning passes through: what belongs to an aborted one goes at once, and a marker may go only
-//! after every record of its transaction has gone (KIP-98, KIP-534).
+//! Tracks transactions during compaction. Records of aborted transactions are removed immediately. A marker may be removed only
+//! after all records of its transaction are removed (KIP-98, KIP-534).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,27 +8,27 @@ use milena_protocol::{Offset, ProducerId};
 
 use crate::aborted::AbortedTransaction;
 
-/// What is known of the transactions at one place of the log.
+/// The state of the transactions at the current position in the log.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// Aborted ones that have not begun yet.
+    /// Aborted transactions that start after the current position.
     to_come: BTreeSet<AbortedTransaction>,
-    /// Aborted ones that have begun, and whether a batch of theirs was seen.
+    /// Aborted transactions that have started, each with a flag for whether one of its batches was read.
     aborted: BTreeMap<ProducerId, (AbortedTransaction, bool)>,
-    /// Producers of which a batch was seen that belongs to no aborted transaction.
+    /// Producers with a batch that does not belong to an aborted transaction.
     committed: BTreeSet<ProducerId>,
     /// The aborted transactions that begin below this offset were loaded.
     pub(super) loaded_end: Offset,
 }
 
-/// What a batch is to its transaction.
+/// The result of classifying a batch by its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// Nothing says that it is not needed.
+    /// The transaction state gives no reason to remove the batch.
     Needed,
-    /// A batch of an aborted transaction, or a marker whose transaction has no batch any more.
+    /// A batch of an aborted transaction, or a marker whose transaction has no batches left.
     Unneeded,
-    /// The marker of an aborted transaction that still has batches; its entry belongs into the index.
+    /// The marker of an aborted transaction that still has batches. Its entry must be added to the aborted index.
     Aborts(AbortedTransaction),
 }
 
@@ -42,7 +42,7 @@ impl Transactions {
         self.to_come.extend(aborted.into_iter().filter(is_new));
     }
 
-    /// Passes through the next batch of the log.
+    /// Classifies the next batch of the log and updates the transaction state.
     pub(super) fn pass(&mut self, batch: &RecordBatch) -> Result<Fate, BatchError> {
         let header = batch.header();
         self.begin_up_to(header.last_offset());
@@ -73,7 +73,7 @@ impl Transactions {
 
     fn pass_marker(&mut self, batch: &RecordBatch) -> Result<Fate, BatchError> {
         let producer_id = batch.header().producer_id;
-        // A marker without a record was cleaned before.
+        // An earlier compaction has already emptied this marker.
         let Some(record) = batch.records()?.next().transpose()? else { return Ok(Fate::Unneeded) };
         Ok(match control_record_type(&record) {
             Some(ControlRecordType::Abort) => match self.aborted.remove(&producer_id) {

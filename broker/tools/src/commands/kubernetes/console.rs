@@ -1,4 +1,4 @@
-//! `kubectl milena console`: forwards a port of this machine to the console's Service, and opens it in a browser.
+//! `kubectl milena console`: forwards a local port to the console's Service, and opens it in a browser.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 
 const BROWSER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 
-/// Runs until a signal comes, or until kubectl ends.
+/// Forwards the port until a signal arrives or kubectl exits.
 pub(super) async fn open(
     mut kubectl: Command,
     cluster: &str,
@@ -28,7 +28,7 @@ pub(super) async fn open(
     ]);
     let mut forward =
         tokio::process::Command::from(kubectl).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-    let mut lines = BufReader::new(forward.stdout.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(forward.stdout.take().expect("stdout is piped")).lines();
     let forwarded = async {
         // Forwarding from 127.0.0.1:41234 -> 9645
         let first = lines.next_line().await?.unwrap_or_default();
@@ -41,11 +41,11 @@ pub(super) async fn open(
         writeln!(out, "The console of {cluster} is at {url} until you press Ctrl-C.")?;
         out.flush()?;
         if with_browser {
-            // On a machine without a browser the address is enough.
+            // Ignore a missing browser, because the URL was already printed.
             Command::new(BROWSER).arg(url).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
         }
         while lines.next_line().await?.is_some() {}
-        Err(Failure::Failed("kubectl has ended the forwarding".to_owned()))
+        Err(Failure::Failed("kubectl port-forward has exited".to_owned()))
     };
     tokio::select! {
         biased;

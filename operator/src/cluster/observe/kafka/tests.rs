@@ -1,4 +1,4 @@
-//! What is concluded from a quorum's description.
+//! Tests how the cluster view is derived from admin API responses.
 
 use super::*;
 
@@ -47,10 +47,10 @@ fn absent_brokers_are_those_that_take_no_part() {
 #[test]
 fn a_topic_that_was_deleted_meanwhile_is_left_out_and_other_errors_count() {
     let partition = |topic: &str| PartitionView { topic: topic.to_owned(), ..PartitionView::default() };
-    let refused = |code| Err(Refused { code, message: None });
+    let rejected = |code| Err(Refused { code, message: None });
     let described = |code| {
         let there = (ConfigResource::topic("there"), Ok(ConfigEntries::default()));
-        [there, (ConfigResource::topic("other"), refused(code))].into()
+        [there, (ConfigResource::topic("other"), rejected(code))].into()
     };
     let mut partitions = vec![partition("there"), partition("other")];
     assert_eq!(set_min_in_sync(&mut partitions, described(ErrorCode::UnknownTopicOrPartition)), Ok(()));
@@ -73,7 +73,7 @@ fn a_node_that_votes_anew_is_not_taken_for_its_former_self() {
     };
     assert_eq!(unsettled(900_000), None);
     let message = "node 1 lost its metadata log, and does not vote yet".to_owned();
-    assert_eq!(unsettled(1_000_000), Some(message), "which of both came later shows in a moment");
+    assert_eq!(unsettled(1_000_000), Some(message), "it is not clear yet which directory is the newer one");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tables: what there is and what the cluster says -> the nodes that it needs.
+//! Table tests: the current nodes and the cluster view determine the required nodes.
 
 use milena_protocol::NodeId;
 
@@ -17,7 +17,7 @@ fn cluster(spec: &str) -> ValidatedCluster {
     validate(&KafkaCluster::new("demo", spec), "image", Layout::FIRST).unwrap()
 }
 
-/// A cluster with one partition, whose replicas are on these brokers.
+/// Returns a view with the given voters and one partition with the given replicas.
 fn view(voters: &[i32], replicas: &[i32]) -> ClusterView {
     let ids = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     ClusterView {
@@ -27,8 +27,8 @@ fn view(voters: &[i32], replicas: &[i32]) -> ClusterView {
     }
 }
 
-fn brokers(spec: &str, present: Present, view: Option<&ClusterView>) -> i32 {
-    running(&cluster(spec), present, view).brokers
+fn brokers(spec: &str, current: Present, view: Option<&ClusterView>) -> i32 {
+    running(&cluster(spec), current, view).brokers
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_cluster_of_three_shrinks_in_one_step() {
     assert_eq!(
         brokers("brokers: 2", THREE, Some(&view(&[0, 1], &[0]))),
         3,
-        "broker 1 stays, but votes no more"
+        "broker 1 stays, but must stop being a voter"
     );
     assert_eq!(brokers("brokers: 2", THREE, Some(&view(&[0], &[1]))), 2);
 }
@@ -68,16 +68,16 @@ fn no_pod_goes_while_the_cluster_does_not_answer() {
 #[test]
 fn a_pod_that_somebody_needs_comes_back() {
     let late = view(&[0, 1, 2], &[4]);
-    let present = Present { volumes: 5, ..THREE };
-    assert_eq!(brokers("brokers: 3", present, Some(&late)), 5, "a topic was made there at the last moment");
-    assert_eq!(brokers("brokers: 3", THREE, Some(&late)), 3, "it was never one of ours");
+    let current = Present { volumes: 5, ..THREE };
+    assert_eq!(brokers("brokers: 3", current, Some(&late)), 5, "a topic was created on it just before its removal");
+    assert_eq!(brokers("brokers: 3", THREE, Some(&late)), 3, "broker 4 is not managed by the operator");
 }
 
 #[test]
 fn controllers_stay_what_they_are_until_others_vote() {
     let both = Present { controllers: 3, ..THREE };
     let separate = Present { combined: false, ..both };
-    for (spec, present, voters, combined, dedicated) in [
+    for (spec, current, voters, combined, dedicated) in [
         ("brokers: 3", THREE, &[0, 1, 2][..], true, 0),
         (DEDICATED, Present::default(), &[], false, 3),
         (DEDICATED, THREE, &[0, 1, 2], true, 3),
@@ -89,14 +89,14 @@ fn controllers_stay_what_they_are_until_others_vote() {
         ("brokers: 3", both, &[], true, 3),
         ("brokers: 3", both, &[0, 1, 2], true, 0),
     ] {
-        let nodes = running(&cluster(spec), present, Some(&view(voters, &[]))).controller_nodes;
+        let nodes = running(&cluster(spec), current, Some(&view(voters, &[]))).controller_nodes;
         assert_eq!(nodes, ControllerNodes { combined, dedicated }, "{spec} {voters:?}");
     }
 }
 
 #[test]
 fn configuration_follows_the_spec_once_brokers_can_leave() {
-    let sized_for = |present| running(&cluster("brokers: 1"), present, Some(&view(&[0], &[2]))).sized_for;
+    let sized_for = |current| running(&cluster("brokers: 1"), current, Some(&view(&[0], &[2]))).sized_for;
     assert_eq!(sized_for(THREE), 3);
     assert_eq!(sized_for(Present { leaving_from: Some(1), ..THREE }), 1);
 }

@@ -1,4 +1,4 @@
-//! Tables: who votes and who shall -> the next step.
+//! Table tests: the current and desired voters determine the next step.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ fn one_voter_grows_to_three_one_after_the_other() {
     assert_eq!((first.reason, first.message.as_str()), ("GrowingQuorum", "node 1 becomes a voter"));
     assert_eq!(added("brokers: 3", &view(&[0, 1], &[2])), 2);
     assert_eq!(change("brokers: 5", &view(&[0, 1, 2], &[3, 4])), None);
-    assert_eq!(change("brokers: 2", &view(&[0], &[1])), None, "two are no better than one");
+    assert_eq!(change("brokers: 2", &view(&[0], &[1])), None, "two voters tolerate no more failures than one");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_voter_that_lost_its_directory_goes_before_it_votes_anew() {
     let mut view = view(&[0, 1, 2], &[0]);
     let former = view.voters.get_mut(&NodeId(0)).unwrap();
     *former = MetadataReplica { directory: directory(99), caught_up: true };
-    assert_eq!(step("brokers: 3", &view), None, "it votes: the other one is of before");
+    assert_eq!(step("brokers: 3", &view), None, "the voter is caught up, so the observer entry is stale");
     view.voters.get_mut(&NodeId(0)).unwrap().caught_up = false;
     let lost = Step::RemoveVoter { id: NodeId(0), directory: directory(99) };
     assert_eq!(step("brokers: 3", &view), Some(lost));
@@ -105,9 +105,9 @@ fn voters_go_one_by_one_and_the_active_controller_last() {
     two.leader = Some(NodeId(1));
     assert_eq!(step("brokers: 2", &two), removal(1));
     two.voters.get_mut(&NodeId(0)).unwrap().caught_up = false;
-    let held = change("brokers: 1", &two).unwrap();
-    assert_eq!(held.step, None);
-    assert_eq!(held.message, "node 1 votes until the others have caught up with the metadata log");
+    let blocked = change("brokers: 1", &two).unwrap();
+    assert_eq!(blocked.step, None);
+    assert_eq!(blocked.message, "node 1 votes until the others have caught up with the metadata log");
 }
 
 #[test]
@@ -129,11 +129,11 @@ fn dedicated_controllers_take_the_place_of_brokers_and_give_it_back() {
         stopping: false,
     };
     let waiting = next(&cluster("brokers: 3"), &back, (&[old], PRESENT)).unwrap();
-    assert_eq!(waiting.step, None, "its process is a broker alone");
+    assert_eq!(waiting.step, None, "the pod still runs without the controller role");
     assert_eq!(
         step("brokers: 3", &view(&[1000, 0, 1, 2], &[])),
         removal(1000),
-        "the active controller is left"
+        "the active controller is the last surplus voter"
     );
 }
 

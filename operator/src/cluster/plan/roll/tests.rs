@@ -1,11 +1,12 @@
-//! Tables: pods and what the cluster says -> who stops.
+//! Table tests: the pods and the cluster view determine which pods stop next.
 
 use serde_json::json;
 
 use super::{next_pods as next_pods_after, *};
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica, PartitionView};
 
-/// `id:state` each: `o` outdated, `n` newest; `r` ready, `u` running but not ready, `d` down, `s` stopping.
+/// Parses pods written as `id:state`. States: `o` outdated, `n` newest, `r` ready, `u` running but not ready, `d` down, `s`
+/// stopping.
 fn pods(text: &str) -> Vec<PodView> {
     let pod = |text: &str| {
         let (id, state) = text.split_once(':').unwrap();
@@ -27,7 +28,8 @@ fn nodes(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-/// A settled cluster of `brokers` in as many racks as there are letters, the first three voting, `leader` active.
+/// Returns a healthy cluster with one broker per letter of `racks`. The first three brokers are voters, and `leader` is the
+/// active controller.
 fn cluster(racks: &str, leader: i32) -> ClusterView {
     let replica = MetadataReplica { directory: uuid::Uuid::nil(), caught_up: true };
     let broker = |rack: char| BrokerView { rack: Some(rack.to_string().into()), fenced: false };
@@ -63,9 +65,9 @@ fn stops(names: &[&str]) -> Roll {
     Roll::Stop { pods: names.iter().map(|name| (*name).to_owned()).collect() }
 }
 
-fn waits(roll: &Roll, told: &str) {
-    let Roll::Waiting { message, .. } = roll else { panic!("{roll:?} does not wait for {told}") };
-    assert!(message.contains(told), "{message}");
+fn waits(roll: &Roll, expected: &str) {
+    let Roll::Waiting { message, .. } = roll else { panic!("{roll:?} does not wait for {expected}") };
+    assert!(message.contains(expected), "{message}");
 }
 
 fn next_pods(view: Option<&ClusterView>, pods: &[PodView], single: bool) -> Roll {
@@ -123,18 +125,18 @@ fn the_next_one_waits_until_the_last_is_ready_known_and_caught_up() {
 #[test]
 fn no_partition_falls_below_its_minimum() {
     let all = pods("0:or 1:nr 2:nr");
-    // Being moved to three replicas, of which one is there: 0 may go once another is in sync.
+    // A reassignment to three replicas, with only one in sync. Broker 0 must wait for the others.
     let moving = PartitionView { adding: nodes(&[1, 2]), ..partition(&[0, 1, 2], &[0], 2) };
     let view = with(cluster("abc", 2), &[moving]);
     waits(&next_pods(Some(&view), &all, false), "p-0: partition t-0 would have fewer than 2");
-    // What could never be kept is let go at full strength.
+    // If the minimum can never be kept, the broker may stop once all replicas are in sync.
     for hopeless in
         [partition(&[0], &[0], 1), partition(&[0, 1], &[0, 1], 2), partition(&[0, 1, 2], &[0, 1, 2], 3)]
     {
         let view = with(cluster("abc", 2), &[hopeless]);
         assert_eq!(next_pods(Some(&view), &all, false), stops(&["p-0"]));
     }
-    // The last one in sync stays, whatever the minimum.
+    // The last in-sync replica must not stop, whatever the minimum is.
     let view = with(cluster("abc", 2), &[partition(&[0, 1], &[0], 1)]);
     assert_eq!(
         view.hold(&BTreeSet::from([NodeId(0)])),
@@ -152,7 +154,7 @@ fn the_quorum_keeps_its_majority() {
     assert_eq!(view.hold(&BTreeSet::from([NodeId(1)])), None);
     let whole = cluster("abc", 2);
     assert_eq!(whole.hold(&BTreeSet::from([NodeId(0), NodeId(1)])), majority);
-    // A quorum of one or two has none to keep.
+    // A quorum of one or two voters cannot keep a majority, so it does not block a stop.
     assert_eq!(cluster("a", 0).hold(&BTreeSet::from([NodeId(0)])), None);
     assert_eq!(cluster("ab", 0).hold(&BTreeSet::from([NodeId(1)])), None);
 }
@@ -163,7 +165,7 @@ fn an_outdated_broker_that_is_not_ready_goes_first_if_nobody_needs_it() {
     let mut view = with(cluster("abc", 0), &[partition(&[0, 1, 2], &[0, 2], 2)]);
     view.brokers.get_mut(&NodeId(1)).unwrap().fenced = true;
     assert_eq!(next_pods(Some(&view), &down, false), stops(&["p-1"]));
-    // Not ready, but the last that has the records.
+    // The broker is not ready, but it has the only in-sync replica.
     let needed = with(view, &[partition(&[0, 1], &[1], 1)]);
     waits(&next_pods(Some(&needed), &down, false), "p-1 is not ready yet");
 }
@@ -177,14 +179,14 @@ fn the_brokers_of_a_rack_go_together_where_that_harms_nobody() {
     assert_eq!(next_pods(Some(&view), &all, false), stops(&["p-0", "p-3"]));
     let shared = with(cluster(racks, 1), &[partition(&[0, 3, 1], &[0, 3, 1], 2)]);
     assert_eq!(next_pods(Some(&shared), &all, false), stops(&["p-0"]));
-    let mut nowhere = view;
-    nowhere.brokers.values_mut().for_each(|broker| broker.rack = None);
-    assert_eq!(next_pods(Some(&nowhere), &all, false), stops(&["p-0"]));
+    let mut without_racks = view;
+    without_racks.brokers.values_mut().for_each(|broker| broker.rack = None);
+    assert_eq!(next_pods(Some(&without_racks), &all, false), stops(&["p-0"]));
 }
 
 #[test]
 fn new_brokers_hold_nobody_up() {
-    // Grown from one: 1 and 2 wait for the first to be told of them.
+    // Scaled up from one broker: brokers 1 and 2 cannot join until broker 0 has the new configuration.
     let view = with(cluster("a", 0), &[partition(&[0], &[0], 1)]);
     let grown = pods("0:or 1:nu 2:nu");
     let roll = next_pods(Some(&view), &grown, false);
@@ -196,12 +198,12 @@ fn new_brokers_hold_nobody_up() {
 fn the_budget_is_what_the_cluster_can_do_without() {
     let whole = with(cluster("abc", 0), &[partition(&[0, 1, 2], &[0, 1, 2], 2)]);
     let ready = pods("0:nr 1:nr 2:nr");
-    let of = |view: Option<&ClusterView>, roll: &Roll| budget(view, &ready, roll, false).brokers;
-    assert_eq!(of(Some(&whole), &Roll::Settled), 1);
-    assert_eq!(of(None, &Roll::Settled), 0);
+    let broker_budget = |view: Option<&ClusterView>, roll: &Roll| budget(view, &ready, roll, false).brokers;
+    assert_eq!(broker_budget(Some(&whole), &Roll::Settled), 1);
+    assert_eq!(broker_budget(None, &Roll::Settled), 0);
     let lagging = with(cluster("abc", 0), &[partition(&[0, 1, 2], &[0, 1], 2)]);
-    assert_eq!(of(Some(&lagging), &Roll::Settled), 0);
-    assert_eq!(of(Some(&whole), &stops(&["p-0", "p-1"])), 2);
+    assert_eq!(broker_budget(Some(&lagging), &Roll::Settled), 0);
+    assert_eq!(broker_budget(Some(&whole), &stops(&["p-0", "p-1"])), 2);
     assert_eq!(budget(None, &pods("0:nr"), &Roll::Settled, true), Budget { brokers: 1, controllers: 1 });
 }
 

@@ -1,4 +1,4 @@
-//! Tables: what the cluster says -> which brokers go, and what has to happen before.
+//! Table tests: the cluster view determines the next step of a scale-down.
 
 use serde_json::json;
 
@@ -57,7 +57,7 @@ fn replicas_move_to_brokers_that_stay_and_then_the_pods_go() {
     let Some(Departure::Going { step: Some(Step::Move(moves)), message }) =
         plan(&cluster(3), &full, (&[], FIVE))
     else {
-        panic!("nothing moves")
+        panic!("expected a Move step")
     };
     assert_eq!(message, "2 partitions have yet to leave brokers 3, 4");
     assert_eq!(moves[&partition("a", &[]).key()], ids(&[0, 1, 2]));
@@ -72,9 +72,9 @@ fn a_broker_is_forgotten_once_it_has_neither_replicas_nor_a_pod() {
         Some(Departure::Going { step, .. }) => step,
         other => panic!("{other:?}"),
     };
-    assert_eq!(step(&empty, &[]), None, "it still runs");
+    assert_eq!(step(&empty, &[]), None, "the broker is not fenced yet");
     empty.brokers.insert(NodeId(3), BrokerView { rack: None, fenced: true });
-    assert_eq!(step(&empty, &[pod(3)]), None, "it may come back");
+    assert_eq!(step(&empty, &[pod(3)]), None, "the broker still has a pod");
     assert_eq!(step(&empty, &[]), Some(Step::Unregister(NodeId(3))));
     empty.brokers.remove(&NodeId(3));
     assert_eq!(plan(&cluster(3), &empty, (&[], FIVE)), None);
@@ -83,8 +83,8 @@ fn a_broker_is_forgotten_once_it_has_neither_replicas_nor_a_pod() {
 #[test]
 fn topics_with_too_many_replicas_hold_everything() {
     let wide = view(5, &[partition("wide", &[0, 1, 2, 3]), partition("a", &[4])]);
-    let refusal = "wide: more replicas than the 3 brokers that would remain".to_owned();
-    assert_eq!(plan(&cluster(3), &wide, (&[], FIVE)), Some(Departure::Refused(refusal)));
+    let reason = "wide: more replicas than the 3 brokers that would remain".to_owned();
+    assert_eq!(plan(&cluster(3), &wide, (&[], FIVE)), Some(Departure::Refused(reason)));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn topics_of_kafka_itself_get_fewer_replicas_with_fewer_brokers() {
     };
     assert_eq!(step(&view), Some(Step::SetMinInSync(1)));
     view.min_in_sync = Some(1);
-    let Some(Step::Move(moves)) = step(&view) else { panic!("nothing moves") };
+    let Some(Step::Move(moves)) = step(&view) else { panic!("expected a Move step") };
     assert!(moves.values().all(|replicas| *replicas == ids(&[0])), "{moves:?}");
     assert_eq!(moves.len(), 2);
 }
@@ -110,7 +110,7 @@ fn brokers_that_leave_stop_voting_before_they_stop() {
     view.voters =
         [0, 1, 2].map(|id| (NodeId(id), MetadataReplica { caught_up: true, ..Default::default() })).into();
     let Some(Departure::Going { step, message }) = plan(&cluster(1), &view, (&[], three)) else {
-        panic!("nobody leaves")
+        panic!("expected a scale-down in progress")
     };
     assert_eq!(message, "node 1 stops voting");
     assert!(matches!(step, Some(Step::RemoveVoter { id: NodeId(1), .. })), "{step:?}");
@@ -135,7 +135,7 @@ fn brokers_that_leave_take_no_new_partitions_until_they_are_empty() {
     assert_eq!(step(&full(false, 0)), None, "its pod stops");
     let stays = Present { leaving_from: Some(3), ..FIVE };
     assert_eq!(take_back(&cluster(4), &full(true, 3), stays), cordon(false));
-    assert_eq!(take_back(&cluster(4), &full(true, 3), FIVE), None, "somebody else cordoned it");
+    assert_eq!(take_back(&cluster(4), &full(true, 3), FIVE), None, "the operator did not cordon it");
 }
 
 #[test]
@@ -144,6 +144,6 @@ fn disks_without_room_hold_everything() {
     let sizes = [(partition("a", &[]).key(), 5 << 30)].into();
     view.disks = (0..3).map(|id| (NodeId(id), Disk { free: Some(1 << 30), ..Disk::default() })).collect();
     view.disks.insert(NodeId(3), Disk { sizes, ..Disk::default() });
-    let refusal = "brokers 3 have 5.0 GiB of records, and the others room for 3.0 GiB".to_owned();
-    assert_eq!(plan(&cluster(3), &view, (&[], FIVE)), Some(Departure::Refused(refusal)));
+    let reason = "brokers 3 have 5.0 GiB of records, and the others room for 3.0 GiB".to_owned();
+    assert_eq!(plan(&cluster(3), &view, (&[], FIVE)), Some(Departure::Refused(reason)));
 }

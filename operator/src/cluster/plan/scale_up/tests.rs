@@ -1,4 +1,4 @@
-//! Tables: what the cluster says -> the next step of its growth.
+//! Table tests: the cluster view determines the next scaling step.
 
 use std::collections::BTreeMap;
 
@@ -52,11 +52,11 @@ fn partition(topic: &str, index: i32, replicas: &[i32]) -> PartitionView {
 
 #[test]
 fn nothing_grows_while_pods_stop() {
-    let growth = plan(&cluster("brokers: 3"), &view(&[0], &[1, 2], 3));
-    assert!(growth.step_beside(&Roll::Settled).is_some());
+    let scaling = plan(&cluster("brokers: 3"), &view(&[0], &[1, 2], 3));
+    assert!(scaling.step_beside(&Roll::Settled).is_some());
     let waiting = Roll::Waiting { reason: "Rolling", message: String::new() };
-    assert!(growth.step_beside(&waiting).is_some(), "a roll that waits for growth would wait for ever");
-    assert_eq!(growth.step_beside(&Roll::Stop { pods: vec!["demo-broker-0".to_owned()] }), None);
+    assert!(scaling.step_beside(&waiting).is_some(), "otherwise a roll that waits for scaling would never continue");
+    assert_eq!(scaling.step_beside(&Roll::Stop { pods: vec!["demo-broker-0".to_owned()] }), None);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn what_must_be_in_sync_follows_the_spec_where_the_cluster_keeps_it() {
     };
     assert_eq!(step("brokers: 3", Some(1)), Some(Step::SetMinInSync(2)));
     assert_eq!(step("brokers: 3", Some(2)), None);
-    assert_eq!(step("brokers: 3", None), None, "the files of the brokers count");
+    assert_eq!(step("brokers: 3", None), None, "the brokers' config files apply");
     assert_eq!(step("brokers: 3, config: {min.insync.replicas: 1}", Some(2)), Some(Step::SetMinInSync(1)));
 }
 
@@ -78,18 +78,18 @@ fn internal_topics_grow_with_the_brokers_and_never_shrink() {
         partition("__transaction_state", 0, &[2, 0, 1]),
         partition("orders", 0, &[1]),
     ];
-    let growth = plan(&cluster("brokers: 3"), &view);
-    let Some(Step::Move(moves)) = growth.step else { panic!("nothing moves") };
+    let scaling = plan(&cluster("brokers: 3"), &view);
+    let Some(Step::Move(moves)) = scaling.step else { panic!("expected a Move step") };
     let key = ("__consumer_offsets".to_owned(), PartitionIndex(0));
     assert_eq!(moves.keys().collect::<Vec<_>>(), [&key]);
     assert_eq!(moves[&key].len(), 3);
-    assert_eq!(growth.progress.unwrap().0, "GrowingInternalTopics");
+    assert_eq!(scaling.progress.unwrap().0, "GrowingInternalTopics");
 
-    // Under way: nothing more is asked for, and it is not done yet.
+    // While the reassignment runs, there is no new step and scaling is still in progress.
     view.partitions[0].adding = vec![NodeId(1), NodeId(2)];
     view.partitions[0].replicas.extend([NodeId(1), NodeId(2)]);
-    let growth = plan(&cluster("brokers: 3"), &view);
-    assert_eq!((growth.step, growth.progress.unwrap().0), (None, "GrowingInternalTopics"));
+    let scaling = plan(&cluster("brokers: 3"), &view);
+    assert_eq!((scaling.step, scaling.progress.unwrap().0), (None, "GrowingInternalTopics"));
 
     let fewer = cluster("brokers: 3, config: {offsets.topic.replication.factor: 2}");
     view.partitions[0] = partition("__consumer_offsets", 0, &[0, 1]);
@@ -103,9 +103,9 @@ fn a_move_of_replicas_is_offered_and_made_where_the_spec_says_so() {
     let offered = plan(&cluster("brokers: 5"), &view);
     assert_eq!(offered.step, None);
     assert!(matches!(offered.balance, Balance::Offered(count) if count > 0), "{:?}", offered.balance);
-    assert_eq!(offered.progress, None, "the cluster is ready all the same");
+    assert_eq!(offered.progress, None, "the cluster is still ready");
     let Some(Step::Move(moves)) = plan(&cluster("brokers: 5, rebalance: true"), &view).step else {
-        panic!("nothing moves")
+        panic!("expected a Move step")
     };
     assert!(!moves.is_empty());
 }
@@ -114,17 +114,17 @@ fn a_move_of_replicas_is_offered_and_made_where_the_spec_says_so() {
 fn only_so_many_partitions_move_at_a_time() {
     let mut view = view(&[0], &[1], 2);
     view.partitions = (0..500).map(|index| partition("orders", index, &[0])).collect();
-    let wanted = cluster("brokers: 2, rebalance: true");
-    let Some(Step::Move(moves)) = plan(&wanted, &view).step else { panic!("nothing moves") };
+    let desired = cluster("brokers: 2, rebalance: true");
+    let Some(Step::Move(moves)) = plan(&desired, &view).step else { panic!("expected a Move step") };
     assert_eq!(moves.len(), MOVING_MAX);
     for partition in view.partitions.iter_mut().take(MOVING_MAX) {
         partition.adding = vec![NodeId(1)];
         partition.removing = vec![NodeId(0)];
         partition.replicas.push(NodeId(1));
     }
-    let growth = plan(&wanted, &view);
-    assert_eq!(growth.step, None);
-    assert!(matches!(growth.balance, Balance::Moving(count) if count > MOVING_MAX));
+    let scaling = plan(&desired, &view);
+    assert_eq!(scaling.step, None);
+    assert!(matches!(scaling.balance, Balance::Moving(count) if count > MOVING_MAX));
 }
 
 #[test]
@@ -136,5 +136,5 @@ fn a_limit_ends_with_the_moves_that_it_was_for() {
     let limited = cluster("brokers: 2, moveRate: 50Mi");
     assert_eq!(limited.move_rate, Some(50 << 20));
     assert_eq!(plan(&limited, &view).step, Some(Step::Unthrottle(vec!["still".to_owned()])));
-    assert_eq!(plan(&cluster("brokers: 2"), &view).step, None, "somebody else throttles");
+    assert_eq!(plan(&cluster("brokers: 2"), &view).step, None, "the operator did not set the throttle");
 }

@@ -1,9 +1,9 @@
-//! What secures a cluster: the three lines that close it, certificates from elsewhere, the way from plain text to TLS.
+//! Tests for TLS, authentication, authorization, externally provided certificates, and the migration from plaintext to TLS.
 
 use super::*;
 use crate::cluster::plan::tls_migration::Encryption;
 
-/// Lines of a broker's file, of those that concern security.
+/// Returns the security-related lines of a broker's `server.properties`.
 fn keys(cluster: &ValidatedCluster) -> Vec<String> {
     let properties = properties(&build_alone(cluster));
     let is_security = |line: &&str| {
@@ -29,7 +29,7 @@ const INNER: [&str; 4] = [
 
 #[test]
 fn three_lines_close_a_cluster() {
-    let closed = cluster(
+    let secured = cluster(
         "listeners: [{name: tls, port: 9093, tls: true, authentication: {type: tls}}, \
                      {name: word, port: 9094, tls: true, authentication: {type: scram-sha-512}}], \
          authorization: {type: simple, superUsers: [CN=root, admin]}",
@@ -43,7 +43,7 @@ fn three_lines_close_a_cluster() {
     ];
     expected.extend(STORES.iter().chain(&INNER));
     expected.sort_unstable();
-    assert_eq!(keys(&closed), expected);
+    assert_eq!(keys(&secured), expected);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_listener_can_have_a_certificate_from_elsewhere() {
     }
 }
 
-/// Their owners ask for TLS, or nothing changes.
+/// Existing clusters are not changed unless their spec enables TLS.
 #[test]
 fn clusters_of_the_first_version_stay_plain_until_somebody_asks() {
     let first = |spec: &str| keys(&cluster_of(spec, Layout::FIRST));
@@ -118,10 +118,10 @@ fn clusters_of_the_first_version_stay_plain_until_somebody_asks() {
         first(""),
         ["listener.security.protocol.map=REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT,PLAIN:PLAINTEXT"]
     );
-    for asked in ["nodeTls: true", "authorization: {type: simple}"] {
+    for spec_field in ["nodeTls: true", "authorization: {type: simple}"] {
         assert!(
-            first(asked)[..].iter().any(|line| line.contains("REPLICATION:SSL,CONTROLLER:SSL")),
-            "{asked}"
+            first(spec_field)[..].iter().any(|line| line.contains("REPLICATION:SSL,CONTROLLER:SSL")),
+            "{spec_field}"
         );
     }
     let with_listener = first("listeners: [{name: tls, port: 9094, tls: true}]");

@@ -1,8 +1,8 @@
-//! Where a consumer reads best: from a replica in its own rack (KIP-392).
+//! Selects a preferred read replica in the consumer's rack (KIP-392).
 //!
-//! Only the leader decides, and only among replicas that are in sync, alive, reachable by the consumer's listener and have
-//! what it asks for: itself if it is in the rack, else the one that has most. Source: `RackAwareReplicaSelector` and
-//! `ReplicaManager.findPreferredReadReplica` of Apache Kafka.
+//! Only the leader selects a replica. A candidate must be in sync, alive, reachable through the consumer's listener, and contain
+//! the fetch offset. The leader selects itself if it is in the rack, and otherwise the candidate with the highest log end offset.
+//! Source: `RackAwareReplicaSelector` and `ReplicaManager.findPreferredReadReplica` of Apache Kafka.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::broker::Broker;
 use crate::replica::partition::{Partition, Read, ReadRequest};
 use crate::request::RequestContext;
 
-/// The only selector there is, beside the one that always takes the leader.
+/// The only supported selector besides the default, which always selects the leader.
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// The choice for one request.
+/// Selects the read replicas for one request.
 pub(super) struct Selector {
     image: Arc<MetadataImage>,
     node_id: NodeId,
@@ -27,7 +27,7 @@ pub(super) struct Selector {
 }
 
 impl Selector {
-    /// `None` where the leader alone is read from.
+    /// Returns `None` if the consumer must read from the leader.
     pub(super) fn of(broker: &Broker, context: &RequestContext, rack: &ByteString) -> Option<Self> {
         let class = || broker.config.properties.text(&server::REPLICA_SELECTOR_CLASS);
         if rack.is_empty() || class() != Some(RACK_AWARE) {
@@ -37,7 +37,7 @@ impl Selector {
         Some(Self { image, node_id: broker.node_id, rack: rack.clone(), listener })
     }
 
-    /// Reads, or tells whom to ask instead.
+    /// Reads from the partition, or returns the preferred read replica without records.
     pub(super) fn read(&self, partition: &Partition, request: &ReadRequest) -> Result<Read, ErrorCode> {
         let Some(preferred) = self.prefers(partition, request.offset) else { return partition.read(request) };
         let read = partition.read(&ReadRequest { bytes_max: 0, at_least_one: false, ..*request })?;
@@ -48,8 +48,8 @@ impl Selector {
         if !partition.progress().is_leader || self.is_near(self.node_id) {
             return None;
         }
-        let near = partition.candidates(offset).into_iter().filter(|candidate| self.is_near(candidate.node));
-        near.max_by_key(|candidate| (candidate.log_end, std::cmp::Reverse(candidate.node)))
+        let in_rack = partition.candidates(offset).into_iter().filter(|candidate| self.is_near(candidate.node));
+        in_rack.max_by_key(|candidate| (candidate.log_end, std::cmp::Reverse(candidate.node)))
             .map(|candidate| candidate.node)
     }
 

@@ -1,4 +1,5 @@
-//! The session side of a Fetch request: its fields as `core` wants them, under a lock that no await sees.
+//! Fetch session handling. Converts the request for `core` and calls the session cache. The cache lock is never held across an
+//! await.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -11,12 +12,12 @@ use crate::broker::Broker;
 use crate::replica::partition::{Read, now};
 use crate::request::RequestContext;
 
-/// Topics are named by id from this version on.
+/// The first version that identifies topics by id.
 const VERSION_TOPIC_IDS: i16 = 13;
-/// The replica id moved into the replica state.
+/// The first version that has the replica id in `replica_state`.
 const VERSION_REPLICA_STATE: i16 = 15;
 
-/// What to read for a request, or the error of its session.
+/// Returns the partitions to read for a request, or the session error.
 pub(super) fn begin(
     broker: &Broker,
     context: &RequestContext,
@@ -28,22 +29,22 @@ pub(super) fn begin(
     sessions(broker).begin(now(), request, name_of)
 }
 
-/// Which of what was read the answer tells.
-pub(super) fn finish(broker: &Broker, turn: &Turn, results: &[Result<Read, ErrorCode>]) -> Finished {
+/// Updates the session and decides which of the results the response includes.
+pub(super) fn finish(broker: &Broker, session_fetch: &Turn, results: &[Result<Read, ErrorCode>]) -> Finished {
     let outcomes: Vec<Outcome> = results.iter().map(outcome).collect();
-    sessions(broker).finish(now(), rand::random(), turn, &outcomes)
+    sessions(broker).finish(now(), rand::random(), session_fetch, &outcomes)
 }
 
-/// Tells nothing now, and all of it later.
-pub(super) fn postpone(broker: &Broker, turn: &Turn) -> Finished {
-    sessions(broker).postpone(turn)
+/// Ends a throttled fetch without results. A later fetch of the session returns them.
+pub(super) fn postpone(broker: &Broker, session_fetch: &Turn) -> Finished {
+    sessions(broker).postpone(session_fetch)
 }
 
 fn sessions(broker: &Broker) -> MutexGuard<'_, Sessions> {
     broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The broker that replicates; -1 for a consumer, -2 for a debugger.
+/// Returns the follower's broker id, -1 for a consumer, or -2 for a debugging client.
 pub(super) fn replica_id(version: i16, request: &FetchRequest) -> i32 {
     match version {
         VERSION_REPLICA_STATE.. => request.replica_state.replica_id,
@@ -53,10 +54,10 @@ pub(super) fn replica_id(version: i16, request: &FetchRequest) -> i32 {
 
 fn session_request(version: i16, request: &FetchRequest) -> SessionRequest {
     let replica_id = replica_id(version, request);
-    let asked = |topic: &FetchTopic| {
+    let requested = |topic: &FetchTopic| {
         let (name, id) = (owned(&topic.topic), topic.topic_id);
-        let asked = topic.partitions.iter().cloned();
-        asked.map(|asked| (key(&name, id, asked.partition), asked)).collect::<Vec<_>>()
+        let requested = topic.partitions.iter().cloned();
+        requested.map(|requested| (key(&name, id, requested.partition), requested)).collect::<Vec<_>>()
     };
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| key(&topic.topic, topic.topic_id, *partition))
@@ -66,12 +67,12 @@ fn session_request(version: i16, request: &FetchRequest) -> SessionRequest {
         epoch: request.session_epoch,
         uses_topic_ids: version >= VERSION_TOPIC_IDS,
         is_follower: replica_id >= 0,
-        partitions: request.topics.iter().flat_map(asked).collect(),
+        partitions: request.topics.iter().flat_map(requested).collect(),
         forgotten: forgotten.collect(),
     }
 }
 
-/// A copy, because a session outlives the frame that the name is a slice of.
+/// Copies the name, because it is a slice of the request frame and the session outlives that frame.
 fn owned(name: &ByteString) -> ByteString {
     ByteString::from(&**name)
 }

@@ -1,5 +1,5 @@
-//! A fetch that waits: each commit costs a look at the partition that it went to, and the end of the wait one read of
-//! all of them.
+//! Delayed fetches. While a fetch waits, each commit triggers a check of only the affected partition. When the wait ends, all
+//! partitions are read once more.
 //!
 //! Source: `ReplicaManager.fetchMessages` and `DelayedFetch` of Apache Kafka.
 
@@ -13,7 +13,8 @@ use super::{Fetch, Reader, Results};
 use crate::replica::partition::{Progress, Read, ReadRequest};
 
 impl Fetch<'_> {
-    /// What is read when there is enough, something that cannot wait, or no time left.
+    /// Reads the partitions and waits until there are enough bytes, a result must be returned immediately, or the deadline
+    /// passes.
     pub(super) async fn wait_for_records(&self, deadline: Instant) -> Results {
         let results = self.read(true);
         if self.is_enough(&results) || Instant::now() >= deadline {
@@ -36,15 +37,15 @@ impl Fetch<'_> {
             if total >= self.bytes_min {
                 break;
             }
-            // Gone with its partition, which says so before.
+            // The watch closes when the partition is removed, and the partition reports an error before that.
             let Some(watch) = watch else { break };
-            let seen = self.seen(&watch.borrow());
-            changes.push(self.changed(index, watch, seen));
+            let last_view = self.seen(&watch.borrow());
+            changes.push(self.changed(index, watch, last_view));
         }
         if is_stale { self.read(false) } else { results }
     }
 
-    /// Up to where the reader sees.
+    /// Returns the offset up to which the reader can read.
     fn reach(&self, high_watermark: Offset, log_end: Offset) -> Offset {
         if matches!(self.reader, Reader::Follower(_)) { log_end } else { high_watermark }
     }
@@ -57,31 +58,31 @@ impl Fetch<'_> {
         }
     }
 
-    /// Resolves once the watch shows something else than what was `seen`; without the watch when the partition is gone.
+    /// Waits until the partition's state differs from `last_view`. Returns no watch if the partition was removed.
     async fn changed(
         &self,
         index: usize,
         mut watch: watch::Receiver<Progress>,
-        seen: Seen,
+        last_view: Seen,
     ) -> (usize, Option<watch::Receiver<Progress>>) {
-        let is_here = watch.wait_for(|now| self.seen(now) != seen).await.is_ok();
+        let is_here = watch.wait_for(|now| self.seen(now) != last_view).await.is_ok();
         (index, is_here.then_some(watch))
     }
 
     fn watches(&self) -> impl Iterator<Item = (usize, watch::Receiver<Progress>)> {
-        let here = |wanted: &super::Wanted| wanted.found.as_ref().ok().map(|partition| partition.watch());
-        self.wanted.iter().enumerate().filter_map(move |(index, wanted)| Some((index, here(wanted)?)))
+        let here = |target: &super::Wanted| target.found.as_ref().ok().map(|partition| partition.watch());
+        self.wanted.iter().enumerate().filter_map(move |(index, target)| Some((index, here(target)?)))
     }
 
-    /// The bytes that the partition adds to an answer; `None` if it has something to say that cannot wait.
+    /// Returns the bytes that the partition would add to the response, or `None` if its result must be returned immediately.
     fn readable(&self, index: usize) -> Option<usize> {
-        let wanted = &self.wanted[index];
-        let partition = wanted.found.as_ref().ok()?;
+        let target = &self.wanted[index];
+        let partition = target.found.as_ref().ok()?;
         if self.is_held(partition) {
             return Some(0);
         }
-        let result = partition.read(&ReadRequest { at_least_one: true, ..wanted.read });
-        (!cannot_wait(&result)).then(|| bytes(&result).min(wanted.read.bytes_max))
+        let result = partition.read(&ReadRequest { at_least_one: true, ..target.read });
+        (!cannot_wait(&result)).then(|| bytes(&result).min(target.read.bytes_max))
     }
 
     fn is_enough(&self, results: &Results) -> bool {
@@ -92,7 +93,7 @@ impl Fetch<'_> {
     }
 }
 
-/// What of a partition concerns a reader.
+/// The part of a partition's state that affects a reader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Seen {
     reach: Offset,
@@ -100,7 +101,7 @@ struct Seen {
     is_leader: bool,
 }
 
-/// The metadata does not have the partition.
+/// Returns true if the error means that the partition is not in the metadata.
 fn is_unknown(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
 }

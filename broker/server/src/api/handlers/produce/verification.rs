@@ -1,4 +1,4 @@
-//! Asks the coordinator of a transaction before its first batch is appended to a partition (KIP-890).
+//! Verifies a transaction with its coordinator before its first batch is appended to a partition (KIP-890).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,27 +14,27 @@ use crate::replica::partition::Partition;
 use crate::request::RequestContext;
 use crate::transactions::{Asked, verify};
 
-/// The first version that has partitions added to the transaction.
+/// The first version in which Produce adds partitions to the transaction.
 pub(super) const ADDS_VERSION: i16 = 12;
 /// The first version that has TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
 
-/// What to show the partition, or why the coordinator refuses.
+/// For each partition, the verification guard to pass to the append, or the coordinator's rejection.
 pub(super) type Agreements = BTreeMap<TopicPartition, Result<u64, Rejection>>;
 
-/// Asks about every refused partition whose batch would begin a transaction there.
+/// Verifies each rejected partition whose batch would start a transaction in that partition.
 pub(super) async fn seek(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ProduceRequest,
-    tried: &[TriedTopic],
+    topic_attempt: &[TriedTopic],
 ) -> Agreements {
     let Some(id) = &request.transactional_id else { return Agreements::new() };
     let (mut producer, mut guards) = (None, BTreeMap::new());
-    for (topic, tried) in request.topic_data.iter().zip(tried) {
-        let refused = topic.partition_data.iter().zip(&tried.partitions).filter(|(_, it)| it.result.is_err());
-        for (data, tried) in refused {
-            let (Some(partition), Some(header)) = (&tried.partition, transactional(data)) else { continue };
+    for (topic, topic_attempt) in request.topic_data.iter().zip(topic_attempt) {
+        let rejected = topic.partition_data.iter().zip(&topic_attempt.partitions).filter(|(_, it)| it.result.is_err());
+        for (data, topic_attempt) in rejected {
+            let (Some(partition), Some(header)) = (&topic_attempt.partition, transactional(data)) else { continue };
             let Ok(Some(guard)) = guard(partition, &header) else { continue };
             producer = Some(Producer { id: header.producer_id, epoch: header.producer_epoch });
             guards.insert((partition.topic.clone(), partition.index.0), guard);
@@ -44,25 +44,25 @@ pub(super) async fn seek(
     let partitions: BTreeSet<_> = guards.keys().cloned().collect();
     let adds = context.version >= ADDS_VERSION;
     let codes = verify(broker, &Asked { id: id.clone(), producer, partitions, adds }).await;
-    let agreement = |(partition, guard)| {
+    let verification_result = |(partition, guard)| {
         let code = codes.get(&partition).copied().unwrap_or(ErrorCode::NetworkException);
-        let agreement = if code.is_none() { Ok(guard) } else { Err(refusal(code, context.version)) };
-        (partition, agreement)
+        let verification_result = if code.is_none() { Ok(guard) } else { Err(refusal(code, context.version)) };
+        (partition, verification_result)
     };
-    guards.into_iter().map(agreement).collect()
+    guards.into_iter().map(verification_result).collect()
 }
 
-/// What the batch has to show, if it is the first of a transaction.
+/// Returns the verification guard that the batch needs if it is the first batch of a transaction.
 pub(super) fn guard(partition: &Partition, header: &BatchHeader) -> Result<Option<u64>, ErrorCode> {
     partition.guard((header.producer_id, header.producer_epoch), header.base_sequence)
 }
 
-/// The header of a batch that belongs to a transaction.
+/// Returns the header of the first batch if the batch is transactional.
 pub(super) fn transactional(data: &PartitionProduceData) -> Option<BatchHeader> {
     header(data)?.ok().filter(|header| header.attributes.is_transactional() && header.has_producer_id())
 }
 
-/// What a producer hears, whose version may not retry the coordinator's own errors.
+/// Converts a coordinator error for the producer, whose version may not retry the original error.
 fn refusal(code: ErrorCode, version: i16) -> Rejection {
     let unverified = || {
         format!(

@@ -1,4 +1,4 @@
-//! What a partition promises while its disk is slow, full or failing.
+//! Tests of a partition's guarantees while its disk is slow, full or failing.
 
 use milena_core::fetcher::StepError;
 use milena_storage::Call;
@@ -29,7 +29,7 @@ fn one_sync_serves_all_who_wait_and_nothing_counts_before_it() {
         let writes = disk.changes() - before;
         assert_eq!(append(&partition, 19, "19").unwrap().base_offset, Offset(19), "a retry waits too");
         assert_eq!(partition.high_watermark(), Offset(0));
-        assert!(values(&partition).is_empty(), "nothing is read that a power loss takes back");
+        assert!(values(&partition).is_empty(), "records that a power loss could remove are not readable");
         assert!(partition.durable(&appended[0]).now_or_never().is_none());
         assert!(partition.committed(&appended[0]).now_or_never().is_none());
         drop(release);
@@ -37,7 +37,7 @@ fn one_sync_serves_all_who_wait_and_nothing_counts_before_it() {
             partition.durable(appended).await.unwrap();
             partition.committed(appended).await.unwrap();
         }
-        assert_eq!(disk.changes() - before - writes, 3, "the segment, its folder and the one above, once");
+        assert_eq!(disk.changes() - before - writes, 3, "one sync each for the segment, its directory and the parent directory");
         assert_eq!(partition.high_watermark(), Offset(20));
         assert_eq!(values_after_power_loss(&disk).len(), 20);
     });
@@ -63,11 +63,11 @@ async fn failed_sync_is_an_error_to_all_who_wait_and_ends_the_partition() {
     let partition = mk_partition(&disk, |config| config.flush_messages = 1);
     partition.committed(&append(&partition, 0, "a").unwrap()).await.unwrap();
     disk.refuse(Call::Sync, Some(Errno::IO.raw_os_error()));
-    let waits = append(&partition, 1, "b").unwrap();
-    assert_eq!(partition.durable(&waits).await, Err(ErrorCode::KafkaStorageError));
-    assert_eq!(partition.committed(&waits).await, Err(ErrorCode::KafkaStorageError));
+    let waiting = append(&partition, 1, "b").unwrap();
+    assert_eq!(partition.durable(&waiting).await, Err(ErrorCode::KafkaStorageError));
+    assert_eq!(partition.committed(&waiting).await, Err(ErrorCode::KafkaStorageError));
     disk.refuse(Call::Sync, None);
-    assert_eq!(append(&partition, 1, "b"), Err(ErrorCode::KafkaStorageError), "a second sync proves nothing");
+    assert_eq!(append(&partition, 1, "b"), Err(ErrorCode::KafkaStorageError), "a later successful sync does not undo the failure");
     assert_eq!(partition.high_watermark(), Offset(1));
     assert_eq!(values_after_power_loss(&disk), ["a"]);
 }
@@ -78,18 +78,18 @@ fn records_that_a_checkpoint_made_durable_do_not_wait_for_another_append() {
     one_thread.block_on(async {
         let disk = MemDisk::new();
         let partition = mk_partition(&disk, |config| config.flush_messages = 1);
-        // The first record takes the topic's id to the disk with it.
+        // Syncing the first record also syncs the topic id file.
         partition.durable(&append(&partition, 0, "a").unwrap()).await.unwrap();
         disk.refuse(Call::Sync, Some(Errno::MFILE.raw_os_error()));
-        let waits = append(&partition, 1, "b").unwrap();
-        // After the flush, on the same thread.
+        let waiting = append(&partition, 1, "b").unwrap();
+        // Runs after the flush, because there is only one blocking thread.
         tokio::task::spawn_blocking(|| ()).await.unwrap();
-        assert!(partition.durable(&waits).now_or_never().is_none(), "the flush opened no file");
+        assert!(partition.durable(&waiting).now_or_never().is_none(), "the flush could not open a file");
         disk.refuse(Call::Sync, None);
         partition.change_log(Log::checkpoint).unwrap();
         partition.flush_if_old().unwrap();
-        assert_eq!(partition.durable(&waits).now_or_never(), Some(Ok(())));
-        assert_eq!(partition.committed(&waits).now_or_never(), Some(Ok(())));
+        assert_eq!(partition.durable(&waiting).now_or_never(), Some(Ok(())));
+        assert_eq!(partition.committed(&waiting).now_or_never(), Some(Ok(())));
     });
 }
 
@@ -114,7 +114,7 @@ async fn full_disk_refuses_appends_keeps_what_was_acknowledged_and_goes_on() {
         }
         assert!(partition.dir().health.is_full() && partition.close_cause().is_none(), "{call:?}");
         disk.refuse(call, None);
-        assert!(append(&partition, sequence, "early").is_err(), "until a probe finds room");
+        assert!(append(&partition, sequence, "early").is_err(), "appends fail until a probe finds free space");
         assert!(partition.dir().health.probe(&disk));
         append(&partition, sequence, "last").unwrap();
         acknowledged.push("last".to_owned());
@@ -123,7 +123,7 @@ async fn full_disk_refuses_appends_keeps_what_was_acknowledged_and_goes_on() {
     }
 }
 
-/// Over all segments.
+/// Returns the values in all segments.
 fn all_values(partition: &Partition) -> Vec<String> {
     let mut found = Vec::new();
     let mut offset = partition.log_start_offset();
@@ -248,7 +248,7 @@ fn follower_whose_truncation_fails_halfway_is_closed() {
     lead(&partition, 3, &[1]);
     let partition = Arc::new(partition);
     assert_eq!(append(&partition, 0, "a").unwrap().base_offset, Offset(0), "a retry");
-    assert_eq!(append(&partition, 1, "b").unwrap().base_offset, Offset(1), "not a retry of what is gone");
+    assert_eq!(append(&partition, 1, "b").unwrap().base_offset, Offset(1), "a truncated record is not treated as a duplicate");
     assert_eq!(values(&partition), ["a", "b"]);
 }
 
@@ -284,7 +284,7 @@ fn follower_claims_no_record_that_it_could_not_sync() {
     assert_eq!(fetch(0), Ok(at(1)));
     disk.refuse(Call::Sync, Some(Errno::MFILE.raw_os_error()));
     assert_eq!(fetch(1), Err(StepError::Refused(at(1))));
-    assert_eq!(fetch(1), Err(StepError::Refused(at(1))), "it is in the log and not on the disk");
+    assert_eq!(fetch(1), Err(StepError::Refused(at(1))), "the record is appended but not synced");
     disk.refuse(Call::Sync, None);
     assert_eq!(fetch(1), Err(StepError::Refused(at(2))));
     assert_eq!(fetch(2), Ok(at(3)));

@@ -1,11 +1,12 @@
-//! Three replicas of one partition, driven by the pure fetchers over a transport that loses answers, under a controller
-//! that moves the leader and fences at random, while records are deleted at the start, processes are killed and machines
-//! lose what they had not synced.
+//! Randomized test of three replicas of one partition. The pure fetchers drive replication over a transport that loses responses.
+//! A simulated controller moves the leader and fences brokers at random. Meanwhile, records are deleted at the log start,
+//! processes are killed and machines lose unsynced data.
 //!
-//! Held after every step: whatever was acknowledged is in the log of the leader, a high watermark does not move back while
-//! its log lives. Held when everything has come to rest: all logs are the same bytes.
-//! Machines lose unsynced bytes only one at a time between two moments of a full ISR: acknowledgement comes from the page
-//! cache, so that no more than `min.insync.replicas` - 1 may (2 here).
+//! Checked after every step: every acknowledged record is in the leader's log, and a high watermark never decreases unless its
+//! log is reopened or truncated. Checked at the end: all logs have the same bytes.
+//!
+//! At most one machine loses unsynced data between two moments with a full ISR. Records are acknowledged from the page cache, so
+//! at most `min.insync.replicas` - 1 machines may lose data (`min.insync.replicas` is 2 here).
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ const STEPS: usize = 250;
 const TOPIC_ID: TopicId = TopicId(Uuid::max());
 const KEY: Key = Key { topic_id: TOPIC_ID, partition: PartitionIndex(0) };
 
-/// Numbers that a seed determines.
+/// A deterministic random number generator.
 struct Random(u64);
 
 impl Random {
@@ -46,15 +47,15 @@ struct Node {
     disk: MemDisk,
     partition: Arc<Partition>,
     fetcher: Fetcher,
-    /// What the files beside the log say.
+    /// The offsets stored in the checkpoint files.
     recovery_point: Offset,
     high_watermark: Offset,
     start_offset: Offset,
-    /// The largest that was seen since the process began or the log was cut.
+    /// The largest high watermark observed since the process started or the log was truncated.
     seen_high_watermark: Offset,
 }
 
-/// What the controller knows.
+/// The controller's state of the partition.
 struct Metadata {
     leader: Option<usize>,
     epoch: i32,
@@ -69,13 +70,13 @@ struct Cluster {
     nodes: Vec<Node>,
     metadata: Metadata,
     next_value: usize,
-    /// Values that wait for their commit, with the leader, its epoch and the end of their batch.
+    /// Uncommitted values, each with the leader, its epoch and the end offset of the batch.
     waiting: Vec<(String, usize, i32, Offset)>,
-    /// Values with the end of their batch.
+    /// Acknowledged values, each with the end offset of its batch.
     acknowledged: Vec<(String, Offset)>,
     /// A machine lost unsynced bytes and its replica is not back in the ISR.
     is_weak: bool,
-    /// How often what happened.
+    /// Number of occurrences of each event.
     counts: BTreeMap<&'static str, usize>,
 }
 
@@ -172,8 +173,8 @@ impl Cluster {
         cluster
     }
 
-    fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+    fn count(&mut self, event: &'static str) {
+        *self.counts.entry(event).or_default() += 1;
     }
 
     fn append(&mut self) {
@@ -187,9 +188,9 @@ impl Cluster {
                 ..NewRecord::default()
             });
         }
-        let terms =
+        let options =
             ProduceTerms { acks_all: !self.random.one_in(4), zstd_allowed: true, transaction: UNCHECKED };
-        let produced = self.nodes[leader].partition.produce(batch.build().into_bytes(), terms);
+        let produced = self.nodes[leader].partition.produce(batch.build().into_bytes(), options);
         self.next_value += 1;
         if let Ok(appended) = produced {
             self.count("append");
@@ -197,7 +198,7 @@ impl Cluster {
         }
     }
 
-    /// One turn of a fetcher, of which the answer may get lost.
+    /// Runs one fetch. The response may be lost.
     fn fetch(&mut self, index: usize) {
         let Some(leader) = self.metadata.leader.filter(|leader| *leader != index) else { return };
         let broker_epoch = self.metadata.broker_epochs[index];
@@ -222,13 +223,13 @@ impl Cluster {
 
     fn serve(&mut self, leader: usize, request: &FetchRequest) -> (FetchResponse, Option<IsrProposal>) {
         let mut response = FetchResponse::default();
-        let asked: Option<&FetchPartition> =
+        let requested: Option<&FetchPartition> =
             request.topics.first().and_then(|topic| topic.partitions.first());
-        let Some(asked) = asked else { return (response, None) };
+        let Some(requested) = requested else { return (response, None) };
         let read = ReadRequest {
-            offset: Offset(asked.fetch_offset),
-            current_leader_epoch: LeaderEpoch(asked.current_leader_epoch),
-            last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
+            offset: Offset(requested.fetch_offset),
+            current_leader_epoch: LeaderEpoch(requested.current_leader_epoch),
+            last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
             bytes_max: 500,
             at_least_one: true,
             isolation: Isolation::LogEnd,
@@ -236,7 +237,7 @@ impl Cluster {
         };
         let replica = request.replica_state.clone();
         let follower = FollowerId { node: NodeId(replica.replica_id), broker_epoch: replica.replica_epoch };
-        let log_start = Offset(asked.log_start_offset);
+        let log_start = Offset(requested.log_start_offset);
         let read = self.nodes[leader].partition.read_for_follower(&read, follower, log_start);
         let (data, proposal) = match read {
             Ok((read, proposal)) => (mk_data(read), proposal),
@@ -248,7 +249,7 @@ impl Cluster {
         (response, proposal)
     }
 
-    /// The process is killed, or the machine fails; it comes back as another incarnation.
+    /// Simulates a killed process or a machine failure, and restarts the broker as a new incarnation.
     fn crash(&mut self, index: usize) {
         let is_full = self.metadata.isr.len() == NODES && !self.is_weak;
         let survival = if is_full && self.random.one_in(2) {
@@ -289,7 +290,7 @@ impl Cluster {
         }
     }
 
-    /// The leader tells a follower whose log is out of range where its own begins and ends.
+    /// Gives the leader's log start and end offsets to a follower whose fetch offset is out of range.
     fn reset(&mut self, index: usize, leader: usize) {
         let Some((key, _, epoch)) = self.nodes[index].fetcher.resetting(now()).pop() else { return };
         let log = &self.nodes[leader].partition;
@@ -301,7 +302,7 @@ impl Cluster {
 
     fn do_step(&mut self, index: usize, Step { key, leader_epoch, action }: Step) {
         let node = &mut self.nodes[index];
-        let (what, cut) = match action {
+        let (event, target) = match action {
             Action::Append(fetched) => {
                 let position = node.partition.append_fetched(fetched, leader_epoch);
                 node.fetcher.on_position(now(), (key, leader_epoch), position);
@@ -311,11 +312,11 @@ impl Cluster {
             Action::Truncate(offset) => ("truncated", Cut::At(offset)),
             Action::Restart(offset) => ("restarted", Cut::All(offset)),
         };
-        let position = node.partition.cut(leader_epoch, cut);
+        let position = node.partition.cut(leader_epoch, target);
         node.seen_high_watermark = node.seen_high_watermark.min(node.partition.log_end_offset());
         node.recovery_point = node.partition.recovery_point();
         node.fetcher.on_position(now(), (key, leader_epoch), position);
-        self.count(what);
+        self.count(event);
     }
 
     fn step(&mut self) {
@@ -344,20 +345,20 @@ impl Cluster {
         let mut committed = Vec::new();
         self.waiting.retain(|(value, leader, epoch, end)| {
             let progress = nodes[*leader].partition.progress();
-            let leads = progress.is_leader && progress.leader_epoch.0 == *epoch;
-            let is_committed = leads && progress.high_watermark >= *end;
+            let is_leader = progress.is_leader && progress.leader_epoch.0 == *epoch;
+            let is_committed = is_leader && progress.high_watermark >= *end;
             if is_committed {
                 committed.push((value.clone(), *end));
             }
-            leads && !is_committed
+            is_leader && !is_committed
         });
         self.acknowledged.append(&mut committed);
         if let Some(leader) = self.metadata.leader {
             let partition = &self.nodes[leader].partition;
-            let (there, start) = (log_values(partition), partition.log_start_offset());
+            let (values, start) = (log_values(partition), partition.log_start_offset());
             for (value, end) in &self.acknowledged {
-                let is_there = *end <= start || there.contains(value);
-                assert!(is_there, "{value} was acknowledged and is not in the leader's log {there:?}");
+                let is_present = *end <= start || values.contains(value);
+                assert!(is_present, "{value} was acknowledged and is not in the leader's log {values:?}");
             }
         }
     }
@@ -384,7 +385,7 @@ fn mk_data(read: Read) -> PartitionData {
     }
 }
 
-/// Everything in the log from an offset on, committed or not.
+/// Returns all bytes of the log from an offset on, including uncommitted records.
 fn log_bytes(partition: &Partition, from: Offset) -> Vec<u8> {
     let (mut bytes, mut next) = (Vec::new(), from);
     let limits =
@@ -417,18 +418,18 @@ fn replicas_agree_and_keep_what_was_acknowledged() {
             cluster.come_to_rest();
             let start = cluster.nodes.iter().map(|node| node.partition.log_start_offset()).max().unwrap();
             let logs: Vec<_> = cluster.nodes.iter().map(|node| log_bytes(&node.partition, start)).collect();
-            assert!(logs[0] == logs[1] && logs[1] == logs[2], "logs differ at rest");
-            assert_eq!(cluster.metadata.isr.len(), NODES, "everybody is in sync at rest");
+            assert!(logs[0] == logs[1] && logs[1] == logs[2], "logs differ at the end");
+            assert_eq!(cluster.metadata.isr.len(), NODES, "all replicas are in sync at the end");
             cluster.count("seeds");
             *cluster.counts.entry("acknowledged").or_default() += cluster.acknowledged.len();
             cluster.counts
         });
-        let Ok(seen) = run else { panic!("REPLICATION_SEED={seed} fails") };
-        seen.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+        let Ok(run_counts) = run else { panic!("REPLICATION_SEED={seed} fails") };
+        run_counts.into_iter().for_each(|(event, count)| *counts.entry(event).or_default() += count);
     }
-    for what in
+    for event in
         ["append", "diverged", "restarted", "expanded", "moved", "killed", "lost unsynced", "acknowledged"]
     {
-        assert!(counts.get(what).is_some_and(|count| *count > 0), "{what} never happened: {counts:?}");
+        assert!(counts.get(event).is_some_and(|count| *count > 0), "{event} never happened: {counts:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What is told, and what is told again.
+//! Tests of sending and retrying directory assignments.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,47 +32,47 @@ fn key(partition: usize) -> Key {
 
 #[tokio::test]
 async fn every_log_is_told_until_it_is_taken_and_the_last_directory_counts() {
-    let (assignments, stop, asked) = (Assignments::default(), CancellationToken::new(), AtomicUsize::new(0));
+    let (assignments, stop, request_count) = (Assignments::default(), CancellationToken::new(), AtomicUsize::new(0));
     for partition in 0..PACE.partitions_max + 2 {
         assignments.submit(key(partition), Uuid::from_u128(100));
     }
     assignments.submit(key(0), Uuid::from_u128(200));
-    let told = Mutex::new(BTreeMap::new());
-    let ask = |request: AssignReplicasToDirsRequest| {
+    let assigned = Mutex::new(BTreeMap::new());
+    let send = |request: AssignReplicasToDirsRequest| {
         assert_eq!((request.broker_id, request.broker_epoch), (1, 7));
-        let code = match asked.fetch_add(1, Ordering::Relaxed) {
+        let code = match request_count.fetch_add(1, Ordering::Relaxed) {
             0 => ErrorCode::UnknownServerError,
             _ => ErrorCode::None,
         };
-        let mut told = told.lock().unwrap();
+        let mut assigned = assigned.lock().unwrap();
         for directory in request.directories.iter().filter(|_| code == ErrorCode::None) {
             for partition in &directory.topics[0].partitions {
-                told.insert(partition.partition_index, directory.id);
+                assigned.insert(partition.partition_index, directory.id);
             }
         }
-        if told.len() == PACE.partitions_max + 2 {
+        if assigned.len() == PACE.partitions_max + 2 {
             stop.cancel();
         }
         std::future::ready(Ok(mk_answer(&request, code)))
     };
-    assignments.clone().run(ask, || (NodeId(1), 7), stop.clone()).await;
-    let told = told.into_inner().unwrap();
-    assert_eq!((told[&0], told[&1]), (Uuid::from_u128(200), Uuid::from_u128(100)));
-    assert!(asked.into_inner() >= 3, "one request is refused, and one has no room for all");
+    assignments.clone().run(send, || (NodeId(1), 7), stop.clone()).await;
+    let assigned = assigned.into_inner().unwrap();
+    assert_eq!((assigned[&0], assigned[&1]), (Uuid::from_u128(200), Uuid::from_u128(100)));
+    assert!(request_count.into_inner() >= 3, "one request is rejected, and the assignments do not fit into one request");
 }
 
 #[test]
 fn who_is_no_replica_any_more_has_nothing_to_tell() {
-    let told = BTreeMap::from([(key(0), Uuid::from_u128(100))]);
-    for (code, is_again) in [
+    let assigned = BTreeMap::from([(key(0), Uuid::from_u128(100))]);
+    for (code, should_retry) in [
         (ErrorCode::NotLeaderOrFollower, false),
         (ErrorCode::UnknownTopicId, false),
         (ErrorCode::NotController, true),
     ] {
-        let answer = mk_answer(&request((NodeId(1), 7), &told), code);
-        assert_eq!(refused(told.clone(), Ok(answer)).len(), usize::from(is_again), "{code}");
+        let response = mk_answer(&request((NodeId(1), 7), &assigned), code);
+        assert_eq!(refused(assigned.clone(), Ok(response)).len(), usize::from(should_retry), "{code}");
     }
     let as_a_whole =
         AssignReplicasToDirsResponse { error_code: ErrorCode::StaleBrokerEpoch.code(), ..Default::default() };
-    assert_eq!(refused(told.clone(), Ok(as_a_whole)), told);
+    assert_eq!(refused(assigned.clone(), Ok(as_a_whole)), assigned);
 }

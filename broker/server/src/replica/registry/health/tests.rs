@@ -1,4 +1,4 @@
-//! Which errors end what.
+//! Tests of how storage errors change the state of a directory.
 
 use milena_storage::MemDisk;
 
@@ -14,7 +14,7 @@ fn mk_health() -> DirHealth {
 
 #[test]
 fn errors_tell_a_full_disk_from_a_failed_one_and_from_none() {
-    // May be read, may grow.
+    // The expected value is (readable, writable).
     for (action, errno, expected) in [
         ("append to", Errno::NOSPC, (true, false)),
         ("open segment", Errno::DQUOT, (true, false)),
@@ -45,7 +45,7 @@ async fn full_directory_comes_back_and_a_failed_one_does_not() {
     disk.fail_after(1_000);
     assert!(health.probe(&disk));
     assert_eq!(health.check_write(), Ok(()));
-    assert!(disk.list(Path::new("/data")).unwrap().is_empty(), "the probe leaves nothing");
+    assert!(disk.list(Path::new("/data")).unwrap().is_empty(), "the probe removes its file");
 
     health.report(&mk_error("append to", Errno::NOSPC));
     health.report(&mk_error("sync", Errno::IO));

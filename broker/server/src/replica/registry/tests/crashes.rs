@@ -1,4 +1,4 @@
-//! A broker's logs are cut off at every single write: while a topic is written, compacted, deleted and made again.
+//! Crashes the disk at every single write while a topic is written, compacted, deleted and recreated.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub(super) fn mk_compacted_image(topic_id: u128) -> MetadataImage {
     image
 }
 
-/// What was promised when the disk stopped.
+/// The durability guarantees in effect when the disk stopped.
 struct Promise {
     /// The topic of the committed metadata, 1 or 2.
     topic: u128,
@@ -38,7 +38,7 @@ struct Promise {
     flushed: i64,
 }
 
-/// One more record of `topic`, with its offset as value, under one of three keys.
+/// Appends one record of `topic`. Its value contains its offset, and its key is one of three.
 pub(super) fn append(partition: &Arc<Partition>, topic: u128) -> Result<Offset, ErrorCode> {
     let (key, value) =
         (partition.log_end_offset().0 % KEYS, format!("{topic}/{}", partition.log_end_offset()));
@@ -46,39 +46,39 @@ pub(super) fn append(partition: &Arc<Partition>, topic: u128) -> Result<Offset, 
     let timestamp = Timestamp(1_700_000_000_000);
     let (key, value) = (key.to_be_bytes(), Some(value.as_bytes()));
     builder.push(NewRecord { timestamp, key: Some(&key), value, headers: &[] });
-    let terms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+    let options = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
     let appended =
-        partition.produce(builder.build().into_bytes(), terms).map_err(|rejection| rejection.code)?;
+        partition.produce(builder.build().into_bytes(), options).map_err(|rejection| rejection.code)?;
     Ok(appended.base_offset)
 }
 
-/// Goes on until the disk stops.
-async fn live(disk: &MemDisk, promise: &mut Promise) -> anyhow::Result<()> {
+/// Runs the workload until the disk fails.
+async fn live(disk: &MemDisk, guarantees: &mut Promise) -> anyhow::Result<()> {
     let (first, second) = (mk_compacted_image(1), mk_compacted_image(2));
     let partitions = try_open(disk, &first).await?;
     let partition = partitions.of(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
     for round in 0..2 {
         for _ in 0..7 + round {
             let offset = append(&partition, 1).map_err(|code| anyhow::anyhow!("{code}"))?;
-            promise.acknowledged = offset.0 + 1;
+            guarantees.acknowledged = offset.0 + 1;
         }
         partition.flush_if_old()?;
-        promise.flushed = partition.recovery_point().0;
+        guarantees.flushed = partition.recovery_point().0;
         partitions.compact_dirtiest(1, &Default::default());
-        promise.flushed = promise.flushed.max(partition.recovery_point().0);
+        guarantees.flushed = guarantees.flushed.max(partition.recovery_point().0);
         partitions.write_high_watermarks()?;
     }
-    // The metadata is committed elsewhere, and stays.
-    *promise = Promise { topic: 2, acknowledged: 0, flushed: 0 };
+    // The metadata is committed on other nodes, so it survives the crash.
+    *guarantees = Promise { topic: 2, acknowledged: 0, flushed: 0 };
     partitions.apply(&second);
     let partition = partitions.of(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
     for _ in 0..4 {
         let offset = append(&partition, 2).map_err(|code| anyhow::anyhow!("{code}"))?;
-        promise.acknowledged = offset.0 + 1;
+        guarantees.acknowledged = offset.0 + 1;
     }
     partitions.sweep_logs();
     partitions.close(1).await?;
-    promise.flushed = promise.acknowledged;
+    guarantees.flushed = guarantees.acknowledged;
     Ok(())
 }
 
@@ -100,7 +100,7 @@ pub(super) fn values(partition: &Partition) -> BTreeSet<String> {
         for record in batches(bytes).flat_map(|batch| batch.unwrap().records().unwrap()) {
             let record = record.unwrap();
             let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
-            assert_eq!(value.split_once('/').unwrap().1, record.offset.to_string(), "at its offset");
+            assert_eq!(value.split_once('/').unwrap().1, record.offset.to_string(), "the value matches its offset");
             found.insert(value);
         }
     }
@@ -110,17 +110,17 @@ pub(super) fn values(partition: &Partition) -> BTreeSet<String> {
 fn topics_cut_off_at_any_write_keep_what_was_promised_and_nothing_of_each_other() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let scenario = |disk: &MemDisk| {
-        let mut promise = Promise { topic: 1, acknowledged: 0, flushed: 0 };
-        let _ = runtime.block_on(live(disk, &mut promise));
-        promise
+        let mut guarantees = Promise { topic: 1, acknowledged: 0, flushed: 0 };
+        let _ = runtime.block_on(live(disk, &mut guarantees));
+        guarantees
     };
-    let crashes = crash_everywhere(MemDisk::new, scenario, |crash, promise| {
-        let topic = promise.topic;
+    let crashes = crash_everywhere(MemDisk::new, scenario, |crash, guarantees| {
+        let topic = guarantees.topic;
         let partitions = runtime.block_on(open(&crash.disk, &mk_compacted_image(topic)));
         let found = values(&sole(&partitions));
         let context = || format!("step {} {:?} topic {topic}: {found:?}", crash.step, crash.survival);
-        let end = if crash.is_of_process() { promise.acknowledged } else { promise.flushed };
-        // The last record of each key, or a later one of it that was being written.
+        let end = if crash.is_of_process() { guarantees.acknowledged } else { guarantees.flushed };
+        // Each key must have its last record, or a later record that was being written.
         for offset in end - KEYS.min(end)..end {
             let later =
                 (offset..20).step_by(KEYS as usize).any(|at| found.contains(&format!("{topic}/{at}")));

@@ -1,5 +1,4 @@
-//! Several log directories over a disk in memory: where logs go, what each directory keeps, and what is left when one
-//! fails.
+//! Tests with several log directories on an in-memory disk: log placement, the files of each directory, and directory failures.
 
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::messages::metadata_records::PartitionChangeRecord;
@@ -10,7 +9,7 @@ use super::*;
 pub(super) const IDS: [Uuid; 2] = [Uuid::from_u128(1_000), Uuid::from_u128(2_000)];
 pub(super) const FOLDERS: [&str; 2] = ["/memory/data", "/memory/b"];
 
-/// A topic whose partitions are where `directories` says.
+/// Builds an image with one topic whose partitions are assigned to `directories`.
 pub(super) fn mk_image(directories: &[Uuid]) -> MetadataImage {
     let topic_id = Uuid::from_u128(1 << 64 | 1);
     let mut image = MetadataImage::default();
@@ -43,7 +42,7 @@ pub(super) async fn try_open(
     try_open_with(disk, image, settings, IDS.map(Some)).await
 }
 
-/// A directory without an id has failed.
+/// Opens the partitions with these directory ids. A directory without an id has failed.
 pub(super) async fn try_open_with(
     disk: &MemDisk,
     image: &MetadataImage,
@@ -66,7 +65,7 @@ pub(super) fn unrecovered(
     config.log_dirs = FOLDERS.map(Into::into).to_vec();
     config.metadata_dir = FOLDERS[0].into();
     let live = LiveProperties::new(&config, image);
-    let directory = |(folder, id): (&str, Option<Uuid>)| Directory { folder: folder.into(), id };
+    let directory = |(path, id): (&str, Option<Uuid>)| Directory { folder: path.into(), id };
     let directories: Vec<_> = FOLDERS.into_iter().zip(ids).map(directory).collect();
     directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.folder))?;
     let disk = Arc::new(disk.clone());
@@ -77,13 +76,13 @@ pub(super) fn of(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, 
     partitions.of(TOPIC, PartitionIndex(index))
 }
 
-/// The id of the directory of each of the first `count` partitions.
+/// Returns the directory id of each of the first `count` partitions.
 fn places(partitions: &Partitions, count: i32) -> Vec<Uuid> {
     (0..count).map(|index| of(partitions, index).unwrap().dir().id).collect()
 }
 
-pub(super) fn names(disk: &MemDisk, folder: &str) -> Vec<String> {
-    let entries = disk.list(Path::new(folder)).unwrap();
+pub(super) fn names(disk: &MemDisk, path: &str) -> Vec<String> {
+    let entries = disk.list(Path::new(path)).unwrap();
     entries.into_iter().map(|entry| entry.name).filter(|name| name.starts_with(TOPIC)).collect()
 }
 
@@ -99,14 +98,14 @@ async fn logs_are_spread_told_and_found_again_with_their_offsets() {
         produce(&of(&partitions, index).unwrap(), crate::replica::partition::now());
     }
     partitions.close(7).await.unwrap();
-    for folder in FOLDERS {
+    for path in FOLDERS {
         let (points, here) = (
-            dir::read_recovery_points(&disk, Path::new(folder)).unwrap().unwrap_or_default(),
-            names(&disk, folder),
+            dir::read_recovery_points(&disk, Path::new(path)).unwrap().unwrap_or_default(),
+            names(&disk, path),
         );
         assert_eq!(points.keys().map(ToString::to_string).collect::<Vec<_>>(), here);
     }
-    // The controller has not been told, which changes nothing.
+    // The logs are found although their directories were never reported to the controller.
     let again = open(&disk, &image, &[]).await;
     assert_eq!(places(&again, 4), placed);
     let run = Run { broker_epoch: 7, registers_as: None };
@@ -117,7 +116,7 @@ async fn logs_are_spread_told_and_found_again_with_their_offsets() {
     assert_eq!(crashed.assignments().waiting().len(), 0);
 }
 
-/// A process is killed after each write of a mark: what it wrote before is all there.
+/// Simulates a kill after each write of a run marker. No earlier write is lost.
 #[tokio::test]
 async fn a_run_is_known_whenever_its_process_is_killed() {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
@@ -125,27 +124,27 @@ async fn a_run_is_known_whenever_its_process_is_killed() {
     open(&disk).await.close(7).await.unwrap();
     let run = |broker_epoch, registers_as| Run { broker_epoch, registers_as };
     let ended = run(7, None);
-    assert_eq!(open(&disk).await.last_run(), Some(ended), "in order");
+    assert_eq!(open(&disk).await.last_run(), Some(ended), "after a clean shutdown");
     assert_eq!(open(&disk).await.last_run(), Some(ended), "killed before it registers");
     let (registers, registered) = (run(7, Some(Uuid::from_u128(5))), run(12, None));
-    for (marks, known) in [
+    for (markers, known) in [
         ([registers, ended], registers),
         ([registers, registers], registers),
         ([registered, registers], registers),
         ([registers, registered], registers),
         ([registered, registered], registered),
     ] {
-        for (mark, folder) in marks.iter().zip(FOLDERS) {
-            mark.write(&disk, Path::new(folder)).unwrap();
+        for (marker, path) in markers.iter().zip(FOLDERS) {
+            marker.write(&disk, Path::new(path)).unwrap();
         }
-        assert_eq!(open(&disk).await.last_run(), Some(known), "{marks:?}");
+        assert_eq!(open(&disk).await.last_run(), Some(known), "{markers:?}");
     }
     let stale = [run(3, None), registers];
-    for (mark, folder) in stale.iter().zip(FOLDERS) {
-        mark.write(&disk, Path::new(folder)).unwrap();
+    for (marker, path) in stale.iter().zip(FOLDERS) {
+        marker.write(&disk, Path::new(path)).unwrap();
     }
     assert_eq!(open(&disk).await.last_run(), None, "one of the directories was not there in the last run");
-    assert_eq!(open(&disk.crash(Survival::None)).await.last_run(), None, "the machine has ended");
+    assert_eq!(open(&disk.crash(Survival::None)).await.last_run(), None, "the machine has crashed");
 }
 
 #[tokio::test]
@@ -156,22 +155,22 @@ async fn a_mark_that_comes_late_does_not_replace_a_newer_one() {
     for epoch in [7, 12, 7] {
         partitions.mark_run(run(epoch)).await;
     }
-    assert!(FOLDERS.iter().all(|folder| Run::read(&disk, Path::new(folder)) == Some(run(12))));
+    assert!(FOLDERS.iter().all(|path| Run::read(&disk, Path::new(path)) == Some(run(12))));
 }
 
 #[tokio::test]
 async fn a_rejected_mark_is_written_when_the_disk_has_space_again() {
     let disk = MemDisk::new();
     let partitions = open(&disk, &mk_image(&IDS), &[]).await;
-    let marks = || FOLDERS.map(|folder| Run::read(&disk, Path::new(folder)));
+    let markers = || FOLDERS.map(|path| Run::read(&disk, Path::new(path)));
     partitions.mark_run(Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
     disk.refuse(Call::Write, Some(Errno::NOSPC.raw_os_error()));
     let registered = Run { broker_epoch: 12, registers_as: None };
     partitions.mark_run(registered).await;
-    assert_eq!(marks(), [None; 2]);
+    assert_eq!(markers(), [None; 2]);
     disk.refuse(Call::Write, None);
     partitions.report_failures();
-    assert_eq!(marks(), [Some(registered); 2]);
+    assert_eq!(markers(), [Some(registered); 2]);
 }
 
 #[tokio::test]
@@ -198,7 +197,7 @@ async fn a_failed_directory_takes_its_logs_along_and_no_others() {
     assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
     assert!(lost.progress().has_failed && !lost.progress().is_leader, "{appended}");
     produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
-    // What it had, or may have had, is not made again; what is new goes elsewhere.
+    // Logs that were or may have been in the failed directory are not recreated. New logs go to another directory.
     let more = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[1], UNASSIGNED]);
     partitions.apply(&more);
     assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
@@ -209,7 +208,7 @@ async fn a_failed_directory_takes_its_logs_along_and_no_others() {
     names.sort();
     assert!(names.contains(&format!("{TOPIC}-1")), "{names:?}");
     let again = open(&disk, &more, &[]).await;
-    assert_eq!(again.last_run(), None, "one of the directories did not end in order");
+    assert_eq!(again.last_run(), None, "one of the directories had no clean shutdown");
     assert_eq!(of(&again, 1).unwrap().log_end_offset(), Offset(1));
 }
 
@@ -219,7 +218,7 @@ async fn of_two_logs_of_a_partition_the_one_that_the_record_names_counts() {
     let partitions = open(&disk, &image, &[]).await;
     produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
     disk.create_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-0"))).unwrap();
-    assert!(try_open(&disk, &mk_image(&[UNASSIGNED]), &[]).await.is_err(), "nobody knows which");
+    assert!(try_open(&disk, &mk_image(&[UNASSIGNED]), &[]).await.is_err(), "neither log can be chosen");
     let again = open(&disk, &image, &[]).await;
     assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
     assert!(names(&disk, FOLDERS[1]).iter().all(|name| name.ends_with("-stray")));
@@ -256,7 +255,7 @@ async fn a_cordoned_directory_gets_no_new_logs() {
     assert_eq!(places(&partitions, 3), [IDS[1]; 3]);
     assert_eq!(partitions.cordoned(), [IDS[0]]);
     let all = open(&MemDisk::new(), &mk_image(&[UNASSIGNED; 2]), &["cordoned.log.dirs=*"]).await;
-    assert_eq!(places(&all, 2).len(), 2, "a replica that came before all are");
+    assert_eq!(places(&all, 2).len(), 2, "an assigned replica is placed even if all directories are cordoned");
 }
 
 #[tokio::test]
@@ -280,5 +279,5 @@ async fn topic_keeps_what_it_counted_when_a_partition_leaves() {
     assert!(Arc::ptr_eq(&traffic, &of(&partitions, 1).unwrap().traffic));
     partitions.apply(&MetadataImage::default());
     partitions.apply(&both);
-    assert!(!Arc::ptr_eq(&traffic, &of(&partitions, 0).unwrap().traffic), "another topic of the name");
+    assert!(!Arc::ptr_eq(&traffic, &of(&partitions, 0).unwrap().traffic), "a new topic with the same name has new metrics");
 }

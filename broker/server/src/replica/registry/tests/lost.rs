@@ -1,4 +1,4 @@
-//! Logs that are gone at the start: which of them are reported, and when a new one takes their place.
+//! Tests of logs that are missing at startup: which are reported as lost, and when they are recreated.
 
 use milena_core::metadata::directory::{LOST, UNASSIGNED};
 use milena_protocol::messages::metadata_records::PartitionChangeRecord;
@@ -10,7 +10,7 @@ use super::*;
 
 pub(super) const NOBODY: i32 = -1;
 
-/// The partition `index` with this leader, on brokers 1 and 2; the replica of 1 is in `directory`.
+/// Returns `image` with partition `index` on brokers 1 and 2 and with this leader. The replica of broker 1 is in `directory`.
 pub(super) fn led(image: &MetadataImage, index: i32, leader: i32, directory: Uuid) -> MetadataImage {
     let mut image = image.clone();
     let change = PartitionChangeRecord {
@@ -26,7 +26,7 @@ pub(super) fn led(image: &MetadataImage, index: i32, leader: i32, directory: Uui
     image
 }
 
-/// A disk on which this broker has written to one partition in each directory, and the image of the next start.
+/// Returns a disk with one written partition in each directory, and the image for the next startup.
 pub(super) async fn mk_written() -> (MemDisk, MetadataImage) {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
     let partitions = open(&disk, &image, &[]).await;
@@ -52,7 +52,7 @@ async fn log_that_was_removed_is_reported_and_made_again_once_another_replica_le
     assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
     let known = led(&image, 1, NOBODY, LOST);
     partitions.apply(&known);
-    assert!(names(&disk, FOLDERS[1]).is_empty(), "a new log would pass for one that may lead");
+    assert!(names(&disk, FOLDERS[1]).is_empty(), "a new, empty log could become the leader");
     partitions.apply(&led(&known, 1, 2, LOST));
     assert_eq!(of(&partitions, 1).unwrap().log_end_offset(), Offset(0));
 }
@@ -76,8 +76,8 @@ async fn emptied_directory_has_lost_all_of_its_logs() {
     let partitions = open(&disk, &image, &[]).await;
     assert_eq!(reported(&partitions), [(1, LOST)]);
     let again = open(&disk, &led(&image, 1, NOBODY, LOST), &[]).await;
-    assert_eq!(of(&again, 1).err(), Some(ErrorCode::KafkaStorageError), "it is still lost");
-    // A person accepts the loss.
+    assert_eq!(of(&again, 1).err(), Some(ErrorCode::KafkaStorageError), "the log is still lost");
+    // An administrator accepts the loss.
     again.apply(&led(&image, 1, 1, UNASSIGNED));
     assert_eq!(produce(&of(&again, 1).unwrap(), crate::replica::partition::now()), Offset(0));
 }
@@ -89,11 +89,11 @@ async fn log_of_a_directory_that_is_missing_waits_for_it_while_nobody_leads() {
     let gone = led(&image, 0, NOBODY, elsewhere);
     disk.remove_dir_all(&Path::new(FOLDERS[0]).join(format!("{TOPIC}-0"))).unwrap();
     let partitions = open(&disk, &gone, &[]).await;
-    assert_eq!(reported(&partitions), [], "the controller sees it by the registration");
+    assert_eq!(reported(&partitions), [], "the controller detects the missing directory from the registration");
     assert_eq!(of(&partitions, 0).err(), Some(ErrorCode::KafkaStorageError));
     partitions.apply(&led(&gone, 0, 2, elsewhere));
     assert_eq!(of(&partitions, 0).unwrap().log_end_offset(), Offset(0));
-    assert_eq!(reported(&partitions).len(), 1, "the controller learns where it is");
+    assert_eq!(reported(&partitions).len(), 1, "the new directory is reported to the controller");
 }
 
 #[tokio::test]
@@ -111,8 +111,8 @@ async fn log_that_was_made_a_moment_ago_is_lost_unless_the_machine_has_ended_sin
     for (survival, expected) in [(Survival::All, vec![(1, LOST)]), (Survival::None, vec![])] {
         let (disk, image) = (MemDisk::new(), mk_image(&IDS));
         drop(open(&disk, &image, &[]).await);
-        for folder in FOLDERS {
-            Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(folder)).unwrap();
+        for path in FOLDERS {
+            Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(path)).unwrap();
         }
         disk.remove_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-1"))).unwrap();
         let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);
@@ -127,8 +127,8 @@ async fn log_whose_line_was_torn_by_a_loss_of_power_is_listed_again() {
     drop(open(&disk, &image, &[]).await);
     disk.open(&second.join(".milena_made"), milena_storage::Open::Create).unwrap().set_len(9).unwrap();
     drop(open(&disk, &image, &[]).await);
-    for folder in FOLDERS {
-        Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(folder)).unwrap();
+    for path in FOLDERS {
+        Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(path)).unwrap();
     }
     disk.remove_dir_all(&second.join(format!("{TOPIC}-1"))).unwrap();
     let image = led(&led(&image, 0, NOBODY, IDS[0]), 1, NOBODY, IDS[1]);

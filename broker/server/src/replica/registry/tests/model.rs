@@ -23,11 +23,12 @@ mod regressions;
 mod run;
 mod steps;
 
-/// Random sequences of a run without variables.
+/// Number of random sequences if `MILENA_MODEL_CASES` is not set.
 const CASES: u32 = 1_500;
-/// For this many random sequences, one short sequence is run with every single failure.
+/// For every this many random sequences, one short sequence is run with each possible single failure.
 const CASES_PER_EXHAUSTIVE_CASE: u32 = 250;
-/// Directories have random names, which change what a power loss keeps. A case may therefore fail only in some runs.
+/// Number of runs per case while shrinking. Directory names are random and affect which data survives a power loss, so a case may
+/// fail only in some runs.
 const RUNS_WHILE_SHRINKING: u32 = 8;
 
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {

@@ -1,4 +1,4 @@
-//! Replicas that move between directories over a disk in memory.
+//! Tests of replica moves between log directories on an in-memory disk.
 
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_core::partition::AppendOrigin;
@@ -8,14 +8,14 @@ use super::dirs::{FOLDERS, IDS, mk_image, names, of, open};
 use super::*;
 use crate::replica::partition::{Cut, Step};
 
-/// Moves on until nothing is left to copy.
+/// Advances the moves until nothing is left to copy.
 fn copy(partitions: &Partitions) {
     while partitions.move_on() {}
     partitions.move_on();
 }
 
-fn begin(partitions: &Partitions, folder: &str) -> Result<(), ErrorCode> {
-    partitions.move_replica(TOPIC, PartitionIndex(0), folder)
+fn begin(partitions: &Partitions, path: &str) -> Result<(), ErrorCode> {
+    partitions.move_replica(TOPIC, PartitionIndex(0), path)
 }
 
 fn fill(partition: &Arc<Partition>, count: usize) {
@@ -113,11 +113,11 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
     });
     (0..20).for_each(|offset| assert_eq!(crashes::append(&partition, 1), Ok(Offset(offset))));
     let plan = partition.plan_cleaning(crate::replica::partition::now()).unwrap().unwrap();
-    let claim = partition.claim();
+    let cleaner_guard = partition.claim();
     begin(&partitions, FOLDERS[1]).unwrap();
     copy(&partitions);
-    assert_eq!(partition.future_log().unwrap().lag, 20, "a cleaning is under way");
-    drop(claim);
+    assert_eq!(partition.future_log().unwrap().lag, 20, "a cleaning is in progress");
+    drop(cleaner_guard);
     let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
     assert_eq!(partition.compact(&plan, limits, &mut |_| true).unwrap(), None, "planned before the move");
     assert!(!partitions.compact_dirtiest(1, &Default::default()));
@@ -125,7 +125,7 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
     partitions.apply(&after);
     copy(&partitions);
     assert_eq!(partition.dir().id, IDS[1]);
-    assert!(partitions.compact_dirtiest(1, &Default::default()), "it has come");
+    assert!(partitions.compact_dirtiest(1, &Default::default()), "cleaning resumes after the move");
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn a_start_goes_on_with_a_move_and_a_replica_to_come_goes_where_it_is_wish
     begin(&partitions, FOLDERS[1]).unwrap();
     copy(&partitions);
     partitions.close(7).await.unwrap();
-    // The controller was told, the copy had no time to take the place of the log.
+    // The move was reported to the controller, but the broker stopped before the copy replaced the log.
     let assigned = mk_image(&[IDS[1]]);
     let again = open(&disk, &assigned, &[]).await;
     assert_eq!(of(&again, 0).unwrap().dir().id, IDS[0]);
@@ -185,9 +185,9 @@ async fn a_start_goes_on_with_a_move_and_a_replica_to_come_goes_where_it_is_wish
 fn a_move_cut_off_at_any_write_loses_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (before, after) = (mk_image(&[IDS[0]]), mk_image(&[IDS[1]]));
-    // How much is acknowledged and synced, and whether the metadata names the new directory.
+    // Returns the end of the synced records, and whether the metadata has the new directory.
     let scenario = |disk: &MemDisk| {
-        let (mut promised, mut is_told) = (Offset(0), false);
+        let (mut durable_end, mut is_reported) = (Offset(0), false);
         let live = async {
             let partitions = super::dirs::try_open(disk, &before, &[]).await?;
             let partition = of(&partitions, 0).map_err(|code| anyhow::anyhow!("{code}"))?;
@@ -196,11 +196,11 @@ fn a_move_cut_off_at_any_write_loses_nothing() {
                     crashes::append(&partition, 1).map_err(|code| anyhow::anyhow!("{code}"))?;
                 }
                 partition.prepare_cleaning()?;
-                promised = partition.log_end_offset();
+                durable_end = partition.log_end_offset();
                 match round {
                     0 => begin(&partitions, FOLDERS[1]).map_err(|code| anyhow::anyhow!("{code}"))?,
                     1 => {
-                        is_told = true;
+                        is_reported = true;
                         partitions.apply(&after);
                     }
                     _ => {}
@@ -210,18 +210,18 @@ fn a_move_cut_off_at_any_write_loses_nothing() {
             anyhow::Ok(())
         };
         let _ = runtime.block_on(live);
-        (promised, is_told)
+        (durable_end, is_reported)
     };
-    let crashes = crash_everywhere(MemDisk::new, scenario, |crash, (promised, is_told)| {
-        let image = if *is_told { &after } else { &before };
+    let crashes = crash_everywhere(MemDisk::new, scenario, |crash, (durable_end, is_reported)| {
+        let image = if *is_reported { &after } else { &before };
         let partitions = runtime.block_on(open(&crash.disk, image, &[]));
         let partition = of(&partitions, 0).unwrap();
         let found = partition.log_end_offset();
-        assert!(found >= *promised, "step {} {:?}: {found} of {promised}", crash.step, crash.survival);
+        assert!(found >= *durable_end, "step {} {:?}: {found} of {durable_end}", crash.step, crash.survival);
         copy(&partitions);
-        let place = partition.dir().id;
-        let is_told_back = || partitions.assignments().waiting().len() == 1;
-        assert!(!is_told || place == IDS[1] || is_told_back(), "step {}: {place}", crash.step);
+        let location = partition.dir().id;
+        let is_reported_back = || partitions.assignments().waiting().len() == 1;
+        assert!(!is_reported || location == IDS[1] || is_reported_back(), "step {}: {location}", crash.step);
         assert_eq!(partition.log_end_offset(), found);
     });
     assert!(crashes > 100, "{crashes}");

@@ -1,4 +1,4 @@
-//! Replicas that are closed or incomplete: what they report, and when they serve again.
+//! Tests of closed and incomplete replicas: their reports to the controller, and when they serve again.
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
@@ -9,7 +9,7 @@ use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with, unreco
 use super::lost::{NOBODY, led, mk_written, reported};
 use super::*;
 
-/// Returns whether partition 0 serves after one turn of the periodic work.
+/// Runs one round of the periodic tasks. Returns true if partition 0 serves afterwards.
 fn turn(partitions: &Partitions) -> bool {
     partitions.report_failures();
     partitions.reopen_logs();
@@ -39,11 +39,11 @@ async fn log_that_is_closed_again_and_again_waits_longer_each_time() {
     let (disk, image) = mk_written().await;
     let partitions = open(&disk, &image, &[]).await;
     partitions.apply(&led(&image, 0, 2, CLOSED));
-    let turns = [(); 5].map(|()| {
+    let rounds = [(); 5].map(|()| {
         of(&partitions, 0).unwrap().close_for("a test");
         (1..100).find(|_| turn(&partitions)).unwrap()
     });
-    assert_eq!(turns, [1, 1, 2, 4, 8]);
+    assert_eq!(rounds, [1, 1, 2, 4, 8]);
 }
 
 #[tokio::test]

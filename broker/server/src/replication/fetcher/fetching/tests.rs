@@ -1,4 +1,4 @@
-//! A fetcher on a runtime with one thread, over a disk that takes its time.
+//! Tests of a fetcher on a single-threaded runtime with a slow disk.
 
 use std::io;
 use std::path::Path;
@@ -28,7 +28,7 @@ const SETTINGS: FetcherSettings = FetcherSettings {
     backoff_ms: 1_000,
 };
 
-/// The folder of a log is not synced before the other end of `gate` is dropped.
+/// A disk that blocks the sync of a partition directory until the sender of `gate` is dropped.
 #[derive(Debug)]
 struct SlowDisk {
     disk: MemDisk,
@@ -87,7 +87,7 @@ impl Disk for SlowDisk {
     }
 }
 
-/// A topic that broker 2 leads.
+/// Builds an image with one topic that broker 2 leads.
 fn mk_image() -> MetadataImage {
     let TopicId(topic_id) = KEY.topic_id;
     let partition = PartitionRecord {
@@ -138,12 +138,12 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     let fetching = Fetching::new(NodeId(2), SETTINGS, throttle);
     fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
     let done = tokio::spawn(async move {
-        // The one thread that could do it runs this.
+        // The spawned task can run only if `do_steps` releases the only worker thread.
         tokio::spawn(async move { drop(closed) });
         fetching.do_steps(vec![mk_step()], &partitions);
     });
     done.await.unwrap();
-    assert!(partition.dir().is_online(), "nobody ran while the disk was waited for");
+    assert!(partition.dir().is_online(), "no other task ran while the fetcher waited for the disk");
     assert_eq!(partition.log_end_offset(), Offset(1));
 }
 

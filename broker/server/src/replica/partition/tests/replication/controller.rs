@@ -1,19 +1,19 @@
-//! The controller of the simulated replicas: who leads, who is in sync, and who hears of it when.
+//! The simulated controller. It decides the leader and the ISR, and when each replica receives a change.
 
 use super::*;
 
 impl Cluster {
-    /// The image reaches a node.
+    /// Delivers the metadata image to a node.
     pub(super) fn publish(&mut self, index: usize) {
         let Metadata { leader, epoch, partition_epoch, isr, fenced, broker_epochs } = &self.metadata;
         let node = &mut self.nodes[index];
         let (epoch, partition_epoch) = (LeaderEpoch(*epoch), *partition_epoch);
         if *leader == Some(index) {
             let (replicas, isr) = ((0..NODES).map(id).collect(), isr.iter().copied().map(id).collect());
-            let live = |of: NodeId| {
-                let of = usize::try_from(of.0).unwrap();
-                let live = LiveBroker { epoch: broker_epochs[of], is_stopping: false };
-                (!fenced.contains(&of)).then_some(live)
+            let live = |node_id: NodeId| {
+                let node_id = usize::try_from(node_id.0).unwrap();
+                let live = LiveBroker { epoch: broker_epochs[node_id], is_stopping: false };
+                (!fenced.contains(&node_id)).then_some(live)
             };
             node.partition.lead(Leadership { epoch, partition_epoch, replicas, isr }, &live);
             node.fetcher.forget(KEY);
@@ -37,7 +37,7 @@ impl Cluster {
         (0..NODES).for_each(|node| self.publish(node));
     }
 
-    /// The controller decides about an ISR; its answer or its image comes first.
+    /// Handles an ISR proposal. The response and the new image arrive in random order.
     pub(super) fn alter(&mut self, leader: usize, proposal: &IsrProposal) {
         let metadata = &mut self.metadata;
         let is_current = metadata.leader == Some(leader)
@@ -45,7 +45,7 @@ impl Cluster {
             && proposal.partition_epoch == metadata.partition_epoch;
         let isr = proposal.isr.iter().map(|(node, _)| usize::try_from(node.0).unwrap()).collect::<Vec<_>>();
         let is_eligible = isr.iter().all(|node| !metadata.fenced.contains(node));
-        let answer = if !is_current {
+        let response = if !is_current {
             Err(ErrorCode::InvalidUpdateVersion)
         } else if !is_eligible {
             Err(ErrorCode::IneligibleReplica)
@@ -56,18 +56,19 @@ impl Cluster {
             let (leader_epoch, partition_epoch) = (LeaderEpoch(metadata.epoch), metadata.partition_epoch);
             Ok(IsrAnswer { leader_epoch, partition_epoch, isr })
         };
-        if answer.is_ok() {
+        if response.is_ok() {
             self.count("expanded");
             self.is_weak &= self.metadata.isr.len() < NODES;
         }
         if self.random.one_in(3) {
             self.publish_to_all();
         }
-        self.nodes[leader].partition.on_isr_answer(proposal, answer);
+        self.nodes[leader].partition.on_isr_answer(proposal, response);
         self.publish_to_all();
     }
 
-    /// Out of the ISR, unless it is the last; another of the ISR leads if it led.
+    /// Fences a broker and removes it from the ISR, unless it is the last member. If it was the leader, another ISR member takes
+    /// over.
     pub(super) fn fence(&mut self, index: usize) {
         let metadata = &mut self.metadata;
         if !metadata.fenced.contains(&index) {
@@ -103,7 +104,7 @@ impl Cluster {
             metadata.epoch += 1;
             metadata.partition_epoch += 1;
             self.count("moved");
-            // One after the other learns of it, while the others fetch on.
+            // The replicas receive the change one by one, while the others keep fetching.
             let first = self.random.below(NODES);
             self.publish(first);
             let other = self.random.below(NODES);

@@ -13,10 +13,10 @@ use milena_storage::disk::DirEntry;
 use milena_storage::{Disk, DiskFile, LazyDisk, MemDisk, Open};
 use rustix::io::Errno;
 
-/// Fewer than the files of two segments.
+/// Less than the number of files of two segments.
 const OPEN_FILES_MAX: usize = 5;
 
-/// A disk call, described by the errors that it can return beside EIO.
+/// A disk call, described by the errors that it can return in addition to EIO.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Call {
     pub(super) layer: Layer,
@@ -139,7 +139,7 @@ impl DiskFile for Hooked<Arc<dyn DiskFile>> {
         self.call(false, false)?.read_at(buffer, position)
     }
 
-    /// A write that fails leaves its first two thirds.
+    /// A failed write still writes the first two thirds of its bytes.
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
         if let Err(error) = self.call(true, false) {
             let bytes = parts.concat();

@@ -1,4 +1,4 @@
-//! The model: the batches of the log in a list, and the offsets and records that readers must get.
+//! The model: a list of the log's batches, and the offsets and records that readers must get.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,7 +27,7 @@ pub(super) struct Record {
     pub(super) key: u8,
     /// Unique in a case. `None` is a tombstone.
     pub(super) value: Option<u32>,
-    /// A cleaning was entitled to remove the record.
+    /// True if a cleaning was allowed to remove the record.
     pub(super) may_be_gone: bool,
 }
 
@@ -43,17 +43,17 @@ pub(super) enum Outcome {
 pub(super) struct Expected {
     /// Deleted batches stay in the list.
     pub(super) batches: Vec<Batch>,
-    /// An acknowledged DeleteRecords removed the records below.
+    /// An acknowledged DeleteRecords removed the records below this offset.
     pub(super) start_min: i64,
-    /// Retention and DeleteRecords were entitled to remove the records below.
+    /// Retention and DeleteRecords were allowed to remove the records below this offset.
     pub(super) start_max: i64,
-    /// The records below survive a power loss.
+    /// The records below this offset survive a power loss.
     pub(super) durable_end: i64,
     /// The high watermark at the last cleaning. No leader truncates below it.
     pub(super) cleaned_end: i64,
     /// A marker that a cleaning relied on was lost, so its transaction is open again.
     pub(super) has_lost_cleaned_marker: bool,
-    /// The producer state may have been rebuilt from the remaining batches alone.
+    /// The producer state may have been rebuilt from only the remaining batches.
     pub(super) has_rebuilt_producers: bool,
     pub(super) next_value: u32,
 }
@@ -112,7 +112,7 @@ impl Expected {
         batch
     }
 
-    /// Takes over the end of the log after an operation that may have been done in part.
+    /// Sets the model's end to the actual log end, after an operation that may have completed only partly.
     pub(super) fn end_at(&mut self, end: i64, allowed: RangeInclusive<i64>) {
         assert!(allowed.contains(&end), "the log ends at {end}, not in {allowed:?}");
         self.has_rebuilt_producers |= end < self.end();
@@ -126,7 +126,7 @@ impl Expected {
         }
     }
 
-    /// The outcome of the batch at `index`, by the markers below the high watermark.
+    /// Returns the outcome of the batch at `index`, based on the markers below the high watermark.
     pub(super) fn outcome(&self, index: usize, high_watermark: i64) -> Outcome {
         let Kind::Transactional(writer) = self.batches[index].kind else { return Outcome::Committed };
         let later = self.batches[index..].iter().take_while(|batch| batch.end() <= high_watermark);
@@ -138,7 +138,7 @@ impl Expected {
         outcomes.next().unwrap_or(Outcome::Open)
     }
 
-    /// The first offset of an open transaction among the batches that end after `start`, or the high watermark.
+    /// Returns the first offset of an open transaction among the batches that end after `start`, or else the high watermark.
     pub(super) fn stable_end(&self, start: i64, high_watermark: i64) -> i64 {
         let is_open = |index: &usize| {
             self.batches[*index].end() > start && self.outcome(*index, high_watermark) == Outcome::Open
@@ -166,7 +166,7 @@ impl Expected {
         }
     }
 
-    /// Every record in `range` with its offset and the outcome of its transaction.
+    /// Returns every record in `range` with its offset and the outcome of its transaction.
     pub(super) fn records(
         &self,
         range: std::ops::Range<i64>,

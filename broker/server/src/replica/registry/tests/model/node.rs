@@ -58,7 +58,7 @@ pub(super) struct SegmentFile {
 impl Node {
     pub(super) fn new(topic: Topic) -> Self {
         let (memory, image) = (MemDisk::new(), MetadataImage::default());
-        FOLDERS.iter().for_each(|folder| memory.create_dir_all(Path::new(folder)).unwrap());
+        FOLDERS.iter().for_each(|path| memory.create_dir_all(Path::new(path)).unwrap());
         let mut node =
             Self { memory, partitions: None, topic, topics_created: 0, image, reported: Vec::new() };
         assert!(node.start(false));
@@ -66,10 +66,10 @@ impl Node {
         node
     }
 
-    /// Starts as `Broker::join` does, and returns whether the start succeeded.
+    /// Starts the broker in the same way as `Broker::join`. Returns true on success.
     pub(super) fn start(&mut self, recreates_topic_during_recovery: bool) -> bool {
         self.partitions = None;
-        let directory = |(folder, id): (&str, Uuid)| Directory { folder: folder.into(), id: Some(id) };
+        let directory = |(path, id): (&str, Uuid)| Directory { folder: path.into(), id: Some(id) };
         let directories: Vec<_> = FOLDERS.into_iter().zip(IDS).map(directory).collect();
         let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(&CONFIG, &self.image));
         let opened = Partitions::open(&CONFIG, &directories, disk, live, StorageMetrics::default());
@@ -134,13 +134,13 @@ impl Node {
         });
     }
 
-    /// Answers AssignReplicasToDirs. A replica that is in no online directory loses its leadership.
+    /// Handles the pending AssignReplicasToDirs reports. A replica that is in no online directory loses its leadership.
     pub(super) fn run_controller(&mut self) {
         let topic_id = self.image.topic(TOPIC).unwrap().id;
         while let Some(directory) = self.partitions().assignments().take_waiting().remove(&(topic_id, INDEX))
         {
             self.reported.push(directory);
-            assert!(self.reported.len() < 1_000, "the broker reports directories without end");
+            assert!(self.reported.len() < 1_000, "the broker never stops reporting directories");
             let mut change = PartitionChangeRecord {
                 directories: Some(vec![directory, Uuid::max()]),
                 ..Default::default()
@@ -168,7 +168,7 @@ impl Node {
         }
     }
 
-    /// The line of the partition in a checkpoint file of a log directory.
+    /// Returns the partition's offset in a checkpoint file of a log directory.
     pub(super) fn checkpoint(
         &self,
         log_dir: &Path,
@@ -178,7 +178,7 @@ impl Node {
         offsets.get(&PartitionKey { topic: TOPIC.to_owned(), index: INDEX }).map_or(0, |offset| offset.0)
     }
 
-    /// The segments of the partition in a log directory, in order.
+    /// Returns the partition's segments in a log directory, in order.
     pub(super) fn segments(&self, log_dir: &Path) -> Vec<SegmentFile> {
         let directory = log_dir.join(format!("{TOPIC}-0"));
         let mut entries = self.memory.list(&directory).unwrap();

@@ -24,7 +24,7 @@ pub(super) struct Consumed {
     first_young: Option<i64>,
 }
 
-/// Reads as Kafka's consumer does.
+/// Reads the log in the same way as Kafka's consumer.
 pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Consumed, ErrorCode> {
     let (start, end) = (partition.log_start_offset().0, partition.latest(isolation).0.offset.0);
     let mut consumed = Consumed { isolation, start, end, records: BTreeMap::new(), first_young: None };
@@ -64,10 +64,10 @@ pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Con
                 }
             }
         }
-        // A concurrent append can have moved the end.
+        // A concurrent append may have moved the end.
         consumed.end = consumed.end.max(next.min(partition.latest(isolation).0.offset.0));
         if next == from {
-            // Only a gap lies before the end. The comparison finds any record that is missing.
+            // Only a gap remains before the end. The comparison detects any missing record.
             break;
         }
     }
@@ -94,7 +94,7 @@ impl Consumed {
             }
         }
         assert_eq!(unexplained, BTreeMap::new(), "{isolation:?} returns records that are not in the log");
-        // A restart can set the high watermark back below the records that replaced others.
+        // After a restart, the high watermark can be below the records that replaced compacted ones.
         let sees_replacements = high_watermark >= expected.cleaned_end && !expected.has_lost_cleaned_marker;
         if isolation == Isolation::Committed && sees_replacements {
             table.retain(|_, value| value.is_some());

@@ -1,4 +1,4 @@
-//! Cases of the model test that show one fault each.
+//! Regression cases of the model test. Each case reproduces one bug.
 
 use rustix::io::Errno;
 
@@ -9,7 +9,7 @@ use super::steps::Operation::{
 };
 use super::steps::{Case, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
 
-/// One batch in each segment.
+/// A topic with one batch in each segment.
 const DELETED: Topic = Topic {
     compact: false,
     delete: true,
@@ -20,7 +20,7 @@ const DELETED: Topic = Topic {
     removes_files_at_once: true,
 };
 const ONE_SEGMENT: Topic = Topic { segment_bytes: 10_000, ..DELETED };
-/// The cleaner merges the small segments that it leaves.
+/// A compacted topic whose segment size lets the cleaner merge the small segments that it produces.
 const COMPACTED: Topic = Topic { compact: true, segment_bytes: 250, ..DELETED };
 
 const ABORT: Kind = Kind::Marker { producer: 0, commits: false };

@@ -19,7 +19,7 @@ use crate::replica::partition::{Isolation, Partition};
 
 mod operations;
 
-/// Turns of the periodic work within which a replica on a healthy disk must serve again.
+/// Maximum number of rounds of the periodic tasks before a replica on a healthy disk must serve again.
 const TURNS_MAX: usize = 40;
 
 /// Clones share the state, so that a hook can run an operation inside another one.
@@ -30,17 +30,17 @@ pub(super) struct State {
     topic: Topic,
     node: RefCell<Node>,
     expected: RefCell<Expected>,
-    /// The log directory of the replica before the present step.
+    /// The log directory of the replica before the current step.
     log_dir: RefCell<PathBuf>,
-    /// The step may leave any log end from here up to the end of the model.
+    /// After the step, the log may end anywhere between this offset and the end of the model.
     end_min: Cell<Option<i64>>,
-    /// Retention has deleted the records below. Only a power loss can bring them back.
+    /// Retention has deleted the records below this offset. Only a power loss can restore them.
     retained_start: Cell<i64>,
     /// The high watermark in the checkpoint before a start.
     stored_high_watermark: Cell<i64>,
-    /// A disk call of the present step has failed.
+    /// True if a disk call of the current step has failed.
     has_failed: Cell<bool>,
-    /// The disturbances that took place.
+    /// Number of disturbances that occurred.
     disturbances: Cell<usize>,
 }
 
@@ -135,7 +135,8 @@ impl Run {
         with_hook(hook, || self.operate(operation));
     }
 
-    /// A read can run inside background work, and background work inside a read. An append can run inside both.
+    /// Runs `other` during a disk call of `operation`. A read can run inside background work, and background work inside a read.
+    /// An append can run inside both.
     fn beside(&self, operation: &Operation, first_call: u32, other: Operation) {
         let is_background = |operation: &Operation| {
             use Operation::{Compact, DeleteRecords, Flush, Maintain, Move, Retention};
@@ -186,7 +187,7 @@ impl Run {
         self.stored_high_watermark.set(0);
     }
 
-    /// Ends the process, and does to the disk what `stop` says.
+    /// Stops the process and applies the effect of `stop` to the disk.
     fn crash(&self, stop: Stop) {
         let (mut node, log_dir) = (self.node.borrow_mut(), self.log_dir.borrow());
         let is_in_place =
@@ -206,19 +207,19 @@ impl Run {
             }
             Stop::Damage(from_end) => {
                 let recovery_point = node.checkpoint(&log_dir, dir::read_recovery_points);
-                let mut places = Vec::new();
+                let mut positions = Vec::new();
                 let mut end_before = 0;
                 for segment in node.segments(&log_dir) {
                     let mut position = 0;
-                    end_before = if places.is_empty() { segment.base } else { end_before };
+                    end_before = if positions.is_empty() { segment.base } else { end_before };
                     for batch in &segment.batches {
                         position += batch.size_bytes() as u64;
-                        places.push((segment.path.clone(), position - 1, end_before));
+                        positions.push((segment.path.clone(), position - 1, end_before));
                         end_before = batch.header().next_offset().0;
                     }
                 }
-                let place = places.iter().rev().nth(from_end).filter(|(.., end)| *end >= recovery_point);
-                if let Some((path, position, end)) = place.filter(|_| is_in_place) {
+                let location = positions.iter().rev().nth(from_end).filter(|(.., end)| *end >= recovery_point);
+                if let Some((path, position, end)) = location.filter(|_| is_in_place) {
                     let file = node.memory.open(path, Open::Existing).unwrap();
                     file.write_all_at(&[&[0xff]], *position).unwrap();
                     file.sync().unwrap();
@@ -232,7 +233,7 @@ impl Run {
         self.end_min.update(|min| Some(min.unwrap_or(end).min(end)));
     }
 
-    /// The disk is healthy again. The replica must come back, after a restart if its log directory failed.
+    /// Waits until the replica serves again on the now healthy disk. Restarts the broker if a log directory has failed.
     fn await_replica(&self) {
         let mut node = self.node.borrow_mut();
         for _ in 0..TURNS_MAX {
@@ -262,7 +263,7 @@ impl Run {
             is_reported || end >= self.stored_high_watermark.take(),
             "the loss of committed records is not reported"
         );
-        assert!(!is_reported || end < expected_end, "a loss is reported, but the log is whole");
+        assert!(!is_reported || end < expected_end, "a loss is reported, but the log is complete");
         self.stored_high_watermark.set(0);
         let starts = expected.start_min.max(self.retained_start.get())..=expected.start_max;
         assert!(starts.contains(&start), "the log starts at {start}, not in {starts:?}");
@@ -270,7 +271,7 @@ impl Run {
         let (high_watermark, stable_end) = (progress.high_watermark.0, progress.last_stable_offset.0);
         assert!((start..=end).contains(&high_watermark), "high watermark {high_watermark} of {start}..{end}");
         assert!(!progress.is_leader || high_watermark == end, "the only replica in sync commits everything");
-        // A transaction whose records are all deleted or compacted may be forgotten.
+        // The replica may no longer track a transaction whose records are all deleted or compacted.
         let stable_ends = [0, start].map(|from| expected.stable_end(from, high_watermark).max(start));
         let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
         assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
@@ -290,7 +291,7 @@ fn leader_for(operation: &Operation) -> Option<NodeId> {
     }
 }
 
-/// Each leader epoch with a batch from `start` on ends where the next one begins.
+/// Checks that each leader epoch with a batch from `start` on ends where the next epoch begins.
 fn compare_epochs(partition: &Partition, expected: &Expected, start: i64) {
     let batches = &expected.batches[expected.batches.partition_point(|batch| batch.base < start)..];
     for pair in batches.windows(2).filter(|pair| pair[0].epoch < pair[1].epoch) {

@@ -7,7 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use rustix::io::Errno;
 
-/// Producers of each kind.
+/// Number of producers of each kind.
 pub(super) const PRODUCERS: u8 = 2;
 const KEYS: u8 = 3;
 
@@ -44,7 +44,8 @@ pub(super) enum Operation {
     Produce(Vec<NewBatch>),
     /// The replica leads, and an idempotent producer sends its last batch again.
     Retry(u8),
-    /// The replica follows. The high watermark stays `lag` batches behind; a compacted leader has a `gap` before each batch.
+    /// The replica follows. The high watermark stays `lag` batches behind. For a compacted topic, each batch follows an offset
+    /// gap of `gap`.
     Fetch {
         batches: Vec<NewBatch>,
         lag: usize,
@@ -78,7 +79,7 @@ pub(super) enum Stop {
     Kill,
     /// The seed selects the unsynced writes that survive.
     PowerLoss(u64),
-    /// A kill, and a changed byte in this batch from the end, if it is beyond the recovery point.
+    /// A kill that also corrupts one byte in the n-th batch from the end, if that batch is above the recovery point.
     Damage(usize),
 }
 
@@ -106,7 +107,7 @@ pub(super) enum Kind {
     Marker { producer: u8, commits: bool },
 }
 
-/// Calls are counted from 0, among those of the operation to which the disturbance can apply.
+/// A fault injected at one disk call. `call` counts from 0 over the operation's calls to which the fault can apply.
 #[derive(Debug, Clone)]
 pub(super) enum Disturbance {
     /// One call fails.
@@ -115,7 +116,7 @@ pub(super) enum Disturbance {
     FailFrom { call: u32, errno: Errno },
     /// The process or the machine stops at this call.
     Crash { call: u32, stop: Stop },
-    /// Another thread works before this call, or before the first later one at which it need not wait for a lock.
+    /// Another operation runs before this call, or before the first later call at which it needs no held lock.
     Concurrent { call: u32, operation: Box<Operation> },
 }
 

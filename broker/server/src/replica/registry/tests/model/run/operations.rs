@@ -26,7 +26,7 @@ impl Run {
             Operation::Retry(producer) => self.retry(*producer),
             Operation::Fetch { batches, lag, gap } => self.fetch(batches, *lag, *gap),
             Operation::Truncate(count) => self.truncate(*count),
-            Operation::DeleteRecords(kept) => self.delete_records(*kept),
+            Operation::DeleteRecords(retained) => self.delete_records(*retained),
             Operation::Retention => {
                 let start = self.allow_retention();
                 partitions.clean();
@@ -59,7 +59,7 @@ impl Run {
             }
             Operation::Move => {
                 let target =
-                    FOLDERS.into_iter().find(|folder| !partition.dir().folder.ends_with(folder)).unwrap();
+                    FOLDERS.into_iter().find(|path| !partition.dir().folder.ends_with(path)).unwrap();
                 if self.succeeded(partitions.move_replica(TOPIC, partition.index, target)).is_some() {
                     while partitions.move_on() {}
                 }
@@ -73,7 +73,7 @@ impl Run {
         }
     }
 
-    /// Only a failed disk call excuses an error.
+    /// Returns the successful value. Panics on an error unless a disk call has failed.
     fn succeeded<T>(&self, result: Result<T, impl std::fmt::Debug>) -> Option<T> {
         result.inspect_err(|error| assert!(self.has_failed.get(), "error on a healthy disk: {error:?}")).ok()
     }
@@ -103,7 +103,7 @@ impl Run {
         Some(())
     }
 
-    /// Whether the replica may know nothing of a producer's batches below `end`.
+    /// Returns true if the replica may have no state for a producer's batches below `end`.
     fn may_have_forgotten(&self, kind: Kind, end: i64) -> bool {
         let (expected, start) = (self.expected.borrow(), self.partition().log_start_offset().0);
         let mut remaining = expected.batches.iter().filter(|batch| batch.end() > start && batch.base < end);
@@ -149,8 +149,8 @@ impl Run {
         let floor = expected.cleaned_end.max(expected.start_max);
         let ends = expected.batches.iter().rev().map(|batch| batch.end()).chain([0]).take(count + 1);
         let Some(end) = ends.filter(|end| *end >= floor).last() else { return };
-        let (leader_epoch, cut) = (partition.progress().leader_epoch, Cut::At(Offset(end)));
-        let truncated = partitions.truncate(&[Truncation { partition, leader_epoch, cut }]).remove(0);
+        let (leader_epoch, target) = (partition.progress().leader_epoch, Cut::At(Offset(end)));
+        let truncated = partitions.truncate(&[Truncation { partition, leader_epoch, cut: target }]).remove(0);
         expected.has_rebuilt_producers = true;
         match self.succeeded(truncated) {
             Some(position) => expected.end_at(position.log_end.0, end..=end),
@@ -160,9 +160,9 @@ impl Run {
         }
     }
 
-    fn delete_records(&self, kept: i64) {
+    fn delete_records(&self, retained: i64) {
         let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
-        let offset = (partition.high_watermark().0 - kept).max(0);
+        let offset = (partition.high_watermark().0 - retained).max(0);
         let Ok(offset) = partition.plan_new_start(Offset(offset)) else { return };
         let start_max = self.expected.borrow().start_max.max(offset.0);
         self.expected.borrow_mut().start_max = start_max;
@@ -174,7 +174,8 @@ impl Run {
         }
     }
 
-    /// Returns the start offset that Kafka's retention leaves now: it applies the size first, then the age.
+    /// Returns the log start offset that Kafka's retention would produce now. Kafka applies the size limit first, then the age
+    /// limit.
     pub(super) fn allow_retention(&self) -> i64 {
         if !self.topic.delete {
             return 0;
